@@ -96,6 +96,9 @@ export interface NodeHealthOptions {
   >;
   /** The address of another node, for messages; undefined if it is unknown. */
   readonly addressOf: (nodeId: string) => string | undefined;
+  /** The zone of a node: null if it has none, and undefined if it is unknown. */
+  readonly zoneOf: (nodeId: string) => string | null | undefined;
+  readonly clusterVersion: () => number;
   readonly ownAddress: string;
   readonly clock: Pick<Clock, "nowMs">;
   /** The shortest time after which a follower without heartbeats starts an election. */
@@ -245,12 +248,15 @@ export class NodeHealth {
 
   /** True if the node doesn't vote in `default` yet, but is going to. */
   get #awaitsVote(): boolean {
-    const { main: { member, appliedConfiguration, isVoting }, peers } =
-      this.#options;
-    if (isVoting) return false;
-    return willVote(member, {
-      configuration: appliedConfiguration,
-      isRunning: (learner) => peers.connected(nodeOfMember(learner)),
+    const { main, peers, zoneOf, clusterVersion } = this.#options;
+    if (main.isVoting) return false;
+    return willVote(main.member, {
+      configuration: main.appliedConfiguration,
+      clusterVersion: clusterVersion(),
+      leader: main.leader,
+      zoneOf: (member) => zoneOf(nodeOfMember(member)),
+      isRunning: (member) =>
+        member === main.member || peers.connected(nodeOfMember(member)),
     });
   }
 

@@ -621,6 +621,7 @@ export class NodeHost<N extends Network = Network> {
         return this.memory.hasHeadroom ? null : "noMemoryHeadroom";
       },
       refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
+      zoneOf: (member) => this.addresses.knownZoneOf(nodeOfMember(member)),
       usersChanged: () => this.replicas.checkPermissions(this.users),
       catalogueChanged: () => this.#splits.notice(),
       roleChanged: () => this.#splits.notice(),
@@ -772,6 +773,8 @@ export class NodeHost<N extends Network = Network> {
       redundancy: this.redundancy,
       peers: this.peers,
       addressOf: (nodeId) => this.addresses.of(nodeId),
+      zoneOf: (nodeId) => this.addresses.knownZoneOf(nodeId),
+      clusterVersion: () => this.version.current,
       ownAddress: nodeOf(config, identity.nodeId).address,
       clock: this.#environment.clock,
       electionTimeoutMs: electionTicksMin * tickMs,

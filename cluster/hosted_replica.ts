@@ -150,6 +150,7 @@ export type SharedOutputs = Required<
     | "mustFreeSpaceFirst"
     | "headroomRefusal"
     | "refusalToRemove"
+    | "zoneOf"
     | "usersChanged"
     | "catalogueChanged"
     | "roleChanged"

@@ -75,7 +75,7 @@ export class PeerAddresses {
   /** The latest hello of each connected node. */
   readonly #hellos = new Map<NodeId, Hello>();
   /** The zone that each node has reported. It stays known while the node is down. */
-  readonly #zones = new Map<NodeId, string>();
+  readonly #zones = new Map<NodeId, string | null>();
   /**
    * An operator can add a node by its address alone, which puts a placeholder member into the
    * configuration. This maps each placeholder to the node that has connected from that address.
@@ -158,6 +158,16 @@ export class PeerAddresses {
     return this.#zones.get(nodeId) ??
       this.#options.config.nodes.find(({ id }) => id === nodeId)?.zone ??
       null;
+  }
+
+  /**
+   * Like {@linkcode zoneOf}, but null only if the node itself says that it has no zone. Undefined
+   * if it hasn't connected since this node started, and the configuration file names no zone.
+   */
+  knownZoneOf(nodeId: NodeId): string | null | undefined {
+    if (nodeId === this.#options.identity.nodeId) return this.zoneOf(nodeId);
+    if (this.#zones.has(nodeId)) return this.#zones.get(nodeId);
+    return this.zoneOf(nodeId) ?? undefined;
   }
 
   /**
@@ -294,8 +304,7 @@ export class PeerAddresses {
     }
     if (isMember) known.remember(memberId, hello);
     this.#hellos.set(nodeId, hello);
-    if (hello.zone) this.#zones.set(nodeId, hello.zone);
-    else this.#zones.delete(nodeId);
+    this.#zones.set(nodeId, hello.zone || null);
     // The next tick computes the addresses again, and this node connects to the new one.
     if (this.#learnAddress(hello)) this.#configurations = [];
     return null;

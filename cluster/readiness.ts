@@ -9,8 +9,8 @@ import type { Readiness } from "../base/readiness.ts";
 import { listed } from "../base/text.ts";
 import { isJoint } from "../replicate/members.ts";
 import type { Configuration, Index, MemberId } from "../replicate/message.ts";
-import { votersAmong } from "./group/join.ts";
 import type { StateVerdict } from "./group/state_check.ts";
+import { type MemberFacts, voterChange } from "./group/voters.ts";
 import { MAJORITY_WARNING } from "../base/errors.ts";
 
 const OTHER_DATA =
@@ -167,20 +167,19 @@ function behindReason({ appliedIndex, commitIndex }: ClusterContact): string {
  */
 export function willVote(
   member: MemberId,
-  { configuration, isRunning }: {
-    configuration: Configuration;
-    isRunning: (learner: MemberId) => boolean;
-  },
+  { configuration, ...facts }:
+    & Omit<MemberFacts, "hasCaughtUp">
+    & { readonly configuration: Configuration },
 ): boolean {
   if (isJoint(configuration) || !configuration.learners.includes(member)) {
     return true;
   }
-  // Two learners may be promoted together, although neither would be alone.
-  const running = configuration.learners.filter((id) =>
-    id === member || isRunning(id)
-  );
-  return votersAmong(running, configuration).includes(member) ||
-    votersAmong([member], configuration).includes(member);
+  const isPromotedIf = (hasCaughtUp: MemberFacts["hasCaughtUp"]) =>
+    voterChange(configuration, { ...facts, hasCaughtUp }).promote
+      .includes(member);
+  // Only the leader knows which learners have caught up. Two learners may be promoted together,
+  // although neither would be alone.
+  return isPromotedIf(facts.isRunning) || isPromotedIf((id) => id === member);
 }
 
 /** The faults of the databases that a node knows about. Groups are given by their ids. */

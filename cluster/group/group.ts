@@ -647,7 +647,7 @@ export class Group {
     if (isDue) this.#reviewHolds();
     if (isDue && this.#leading !== null) {
       this.leadership.stepDownIfUnfit();
-      changes.promoteLearners();
+      changes.adjustVoters();
       this.#leading.duties.compactHistory();
     }
     if (isDue || this.rowRemoval.isRunning) housekeeping.removeRows();

@@ -114,6 +114,8 @@ export interface GroupOutputs {
    * they may. Only the leader of `default` asks.
    */
   refusalToRemove(members: readonly MemberId[]): ChangeRefusal | null;
+  /** The zone of a member of `default`; see `MemberFacts` in `voters.ts`. */
+  zoneOf(member: MemberId): string | null | undefined;
   log(
     level: "debug" | "info" | "warn",
     text: string,

@@ -1,19 +1,12 @@
 /**
- * How a node joins the cluster: the leader adds it as a learner when it connects, and promotes it
- * to a voter when it has caught up, if the cluster needs one more. These functions compute the
- * changes that the leader then proposes.
+ * How a node joins the cluster: the leader adds it as a learner when it connects. These functions
+ * compute the change that the leader then proposes. `voters.ts` decides whether the node votes.
  *
  * @module
  */
 
 import { isSameAddress } from "../../base/address.ts";
-import { LIMITS } from "../../base/limits.ts";
-import {
-  isInvited,
-  isInvitedByAddress,
-  nodeOfMember,
-} from "../peer/identity.ts";
-import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
+import { isInvitedByAddress, nodeOfMember } from "../peer/identity.ts";
 import { isJoint, membersOf, placeOf } from "../../replicate/members.ts";
 import type {
   Configuration,
@@ -21,7 +14,6 @@ import type {
   MemberId,
   Place,
 } from "../../replicate/message.ts";
-import type { ReplicaStatus } from "../../replicate/status.ts";
 
 /** A node that had no data when it started, and is connected to the leader. */
 export interface JoinRequest {
@@ -84,54 +76,6 @@ function inheritedPlace(old: Place, member: MemberId): Place {
     : old.invitedAs;
   const { address } = old;
   return { member, address, ...(invitedAs === undefined ? {} : { invitedAs }) };
-}
-
-/**
- * The learners that the leader should promote now: of the learners that have caught up, the choice
- * of {@linkcode votersAmong}.
- */
-export function promotableLearners(
-  core: Pick<ReplicaStatus, "configuration" | "lastIndex" | "progress">,
-): MemberId[] {
-  const { configuration, lastIndex } = core;
-  const { learners } = configuration;
-  if (isJoint(configuration) || learners.length === 0) return [];
-  const followers = core.progress();
-  const complete = learners.filter((learner) => {
-    const progress = followers.get(learner);
-    return progress?.state === "replicate" && progress.isActive &&
-      progress.match >= lastIndex - PROMOTION_LAG_MAX;
-  });
-  return votersAmong(complete, configuration);
-}
-
-/**
- * Chooses which of these learners become voters automatically. A learner that is only invited, or
- * is held back on purpose, never does.
- *
- * - A node that an operator has added becomes a voter if there are fewer than seven voters. Such a
- *   node has its address in the configuration.
- * - Other nodes become voters only as far as the number of voters ends up odd, since four voters
- *   tolerate no more failures than three. The exception is a second voter, because every write is
- *   then on two disks.
- */
-export function votersAmong(
-  learners: readonly MemberId[],
-  configuration: Configuration,
-): MemberId[] {
-  const { voters, learnersHeld } = configuration;
-  const joined = learners.filter((learner) =>
-    !isInvited(learner) && !learnersHeld?.includes(learner)
-  );
-  const isAdded = (learner: MemberId) =>
-    placeOf(configuration, learner) !== undefined;
-  const room = LIMITS.votersMax - voters.length;
-  const added = joined.filter(isAdded).slice(0, Math.max(0, room));
-  const others = joined.filter((learner) => !isAdded(learner))
-    .slice(0, Math.max(0, room - added.length));
-  const count = voters.length + added.length + others.length;
-  if (count > 2 && count % 2 === 0) others.pop();
-  return [...added, ...others];
 }
 
 /**

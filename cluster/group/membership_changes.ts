@@ -6,6 +6,7 @@
  */
 
 import type { Effect, Input } from "../../replicate/effect.ts";
+import { isJoint } from "../../replicate/members.ts";
 import type {
   ConfigurationChange,
   MemberId,
@@ -18,12 +19,13 @@ import { placesReplicas } from "../disk/applied_entry.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Applier } from "./applier.ts";
 import type { GroupOutputs } from "./group_options.ts";
+import { type ChangeRefusal, joinChange, type JoinRequest } from "./join.ts";
 import {
-  type ChangeRefusal,
-  joinChange,
-  type JoinRequest,
-  promotableLearners,
-} from "./join.ts";
+  changeByZone,
+  type MemberFacts,
+  progressFactsOf,
+  voterChange,
+} from "./voters.ts";
 
 /** A membership change that waits in the group's inbox, and the callback for its refusal. */
 export interface ChangeInput {
@@ -45,7 +47,10 @@ export interface MembershipChangesOptions {
   readonly store: () => Pick<Store, "appliedIndex">;
   readonly applier: Pick<Applier, "appliedTerm">;
   readonly disk: Pick<ReplicaStorage, "entries">;
-  readonly outputs: Pick<GroupOutputs, "send" | "refusalToRemove">;
+  readonly outputs: Pick<
+    GroupOutputs,
+    "send" | "refusalToRemove" | "clusterVersion" | "zoneOf"
+  >;
   /** Puts a change into the inbox. The next Ready cycle passes it to `handle`. */
   readonly enqueue: (input: ChangeInput) => void;
   /** Gives an input to the Raft core, performs its effects, and returns them. */
@@ -89,10 +94,11 @@ export class MembershipChanges {
     if (change !== null && core.role === "leader") this.request(change);
   }
 
-  /** Call regularly on the leader. Makes voters of the learners that have caught up. */
-  promoteLearners(): void {
-    const promote = promotableLearners(this.#options.core);
-    if (promote.length > 0) this.request({ promote });
+  /** Call regularly on the leader. Promotes and demotes members, as `voters.ts` decides. */
+  adjustVoters(): void {
+    const { configuration } = this.#options.core;
+    const change = voterChange(configuration, this.#memberFacts);
+    if (change.promote.length + change.demote.length > 0) this.request(change);
   }
 
   /** Takes another replica's request for a change, or the leader's refusal of a request. */
@@ -118,11 +124,44 @@ export class MembershipChanges {
   handle(input: ChangeInput): void {
     const veto = this.#vetoOf(input.change);
     if (veto !== null) return input.refused(veto);
-    for (const effect of this.#options.step(input)) {
+    const change = this.#withSuccessor(input.change);
+    for (const effect of this.#options.step({ ...input, change })) {
       if (effect.type !== "configureRefused") continue;
       const { code, message: reason } = effect;
       input.refused({ reason, isBusy: code !== "MEMBERSHIP_REFUSED" });
     }
+  }
+
+  /**
+   * If zones decide who votes, a removal also chooses the voters among the members that stay.
+   * Otherwise, the loss of a zone right after the removal could stop the cluster.
+   */
+  #withSuccessor(change: ConfigurationChange): ConfigurationChange {
+    const { role, configuration } = this.#options.core;
+    const { remove = [], promote, demote } = change;
+    const isRemoval = remove.length > 0 && !promote?.length && !demote?.length;
+    if (role !== "leader" || !isRemoval || isJoint(configuration)) {
+      return change;
+    }
+    const stays = (member: MemberId) => !remove.includes(member);
+    const remaining = {
+      ...configuration,
+      voters: configuration.voters.filter(stays),
+      learners: configuration.learners.filter(stays),
+    };
+    return { ...change, ...changeByZone(remaining, this.#memberFacts) };
+  }
+
+  /** What this replica knows about the members while it leads. */
+  get #memberFacts(): MemberFacts {
+    const { id, member: leader, core, outputs } = this.#options;
+    return {
+      clusterVersion: outputs.clusterVersion(),
+      leader,
+      // The balancer spreads the other groups over the zones, and all their replicas vote.
+      zoneOf: (member) => id === DEFAULT ? outputs.zoneOf(member) : null,
+      ...progressFactsOf(core),
+    };
   }
 
   /**

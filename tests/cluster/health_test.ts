@@ -71,6 +71,8 @@ function healthIn(condition: NodeCondition, stallMs = 0): NodeHealth {
       refusalOf: () => refusal,
     },
     addressOf: (id) => id === "node2" ? "b:1" : "c:1",
+    zoneOf: () => null,
+    clusterVersion: () => 14,
     ownAddress: "a:1",
     clock: { nowMs: () => nowMs },
     electionTimeoutMs: 500,

@@ -4,8 +4,8 @@ import {
   invitationAt,
   joinChange,
   type JoinRequest,
-  promotableLearners,
 } from "../../../cluster/group/join.ts";
+import { progressFactsOf, voterChange } from "../../../cluster/group/voters.ts";
 import type { MemberProgress } from "../../../replicate/status.ts";
 import {
   changeConfiguration,
@@ -121,14 +121,19 @@ function promoted(
   configuration: Configuration,
   match: number,
   changes: Partial<MemberProgress> = {},
-): MemberId[] {
+): readonly MemberId[] {
   const one = { match, next: match + 1, state: "replicate" } as const;
   const progress = { ...one, isActive: true, ...changes };
-  return promotableLearners({
-    configuration,
-    lastIndex: 5000,
-    progress: () => new Map(configuration.learners.map((id) => [id, progress])),
-  });
+  return voterChange(configuration, {
+    clusterVersion: 14,
+    leader: null,
+    zoneOf: () => null,
+    ...progressFactsOf({
+      lastIndex: 5000,
+      progress: () =>
+        new Map(configuration.learners.map((id) => [id, progress])),
+    }),
+  }).promote;
 }
 
 Deno.test("join: a learner is promoted if it has joined, has caught up and is not held back", () => {

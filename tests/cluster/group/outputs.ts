@@ -67,6 +67,7 @@ export function testOutputs(
     diskExhausted: () => false,
     unfitReason: () => null,
     refusalToRemove: () => null,
+    zoneOf: () => null,
     log: () => {},
   };
 }
