@@ -1,5 +1,7 @@
 /** The queries of `config/deploy/grafana.json`, on a real Prometheus that scrapes a cluster. */
 
+import { assertEquals, assertRejects } from "@std/assert";
+import { Admin } from "../../client/admin.ts";
 import { connect } from "../../client/client.ts";
 import DASHBOARD from "../../config/deploy/grafana.json" with { type: "json" };
 import { eventually, TestCluster } from "../harness/cluster.ts";
@@ -25,6 +27,39 @@ programTest(
       prometheus.valuesOf(
         query.replaceAll("$job", "any").replaceAll("$__rate_interval", "1m"),
       );
+    const queryOf = (title: string) =>
+      DASHBOARD.panels.find((panel) => panel.title === title)!.targets[0]!.expr;
+
+    await kv.databases.create("shop", { quota: { keys: 1 } });
+    await using shop = await connect(cluster.addresses, {
+      database: "shop",
+      timeoutMs: 30_000,
+    });
+    await shop.put("order/0", "");
+    await eventually(
+      "the dashboard shows the full quota",
+      async () => (await valuesOf(queryOf("Quotas, used")))[0] === 1,
+    );
+    const backups = queryOf("Age of the last backup");
+    assertEquals(await valuesOf(backups), []);
+    await Array.fromAsync(new Admin(kv).backup());
+
+    // One refusal creates its series, which then never grows. The test shortens the panel's period.
+    const failures = queryOf("Failed operations in 5 minutes")
+      .replaceAll("5m", "10s");
+    await eventually(
+      "Prometheus has scraped all nodes for that period",
+      async () => (await valuesOf("up offset 10s == 1")).length === 3,
+      60_000,
+    );
+    await assertRejects(() => shop.put("order/1", ""), Error, "quota");
+    const refusals =
+      `${failures} and on (database, code) dkv_operations_total{database="shop", code="QUOTA_EXCEEDED"}`;
+    await eventually(
+      "the dashboard shows the refusal",
+      async () => (await valuesOf(refusals))[0] === 1,
+    );
+
     const post = (url: string | URL, init: RequestInit) =>
       fetch(url, { method: "POST", ...init });
     const base = cluster.httpUrl("node1");
