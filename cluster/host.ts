@@ -263,6 +263,8 @@ export class NodeHost<N extends Network = Network> {
       verification: this.verification.state,
       isReplicated: redundancy.isReplicated,
       weakest: redundancy.weakest,
+      zones: redundancy.zones,
+      zoneLosses: redundancy.zoneLosses,
       shortfallOf: (member) => redundancy.shortfallOf(member),
       isConnected: (nodeId) => this.peers.connected(nodeId),
     };
@@ -298,6 +300,9 @@ export class NodeHost<N extends Network = Network> {
       verification: this.verification.state,
       clockAheadMs: this.#clockWarning.aheadMs,
       failuresTolerated: this.redundancy.failuresTolerated,
+      zones: this.redundancy.zones,
+      zoneLosses: this.redundancy.zoneLosses,
+      isUp: (host) => this.addresses.isUp(host),
       notVoting: this.redundancy.ownReport.notVoting,
     };
   }
@@ -680,6 +685,7 @@ export class NodeHost<N extends Network = Network> {
       configuration: () => this.replicas.defaultGroup.latestConfiguration,
       catalogue: () => this.replicas.defaultGroup.catalogue,
       isUp: (host) => this.addresses.isUp(host),
+      zoneOf: (nodeId) => this.addresses.zoneOf(nodeId),
       votesIn: (id) => this.replicas.votesIn(id),
       isVerifying: (id) => this.replicas.isVerifying(id),
       coreOf: (id) => this.replicas.get(id)?.group.core,

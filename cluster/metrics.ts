@@ -22,9 +22,11 @@ import {
 } from "../base/metrics.ts";
 import type { DiskTimes } from "./disk/data_directory.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
-import { DEFAULT, type GroupId } from "../store/catalogue.ts";
+import type { ZoneLoss } from "../proto/generated/kvstore.ts";
+import { DEFAULT, type GroupId, type HostId } from "../store/catalogue.ts";
 import { addContents } from "../store/key_index/key_census.ts";
 import type { NodeMemory } from "./node_memory.ts";
+import { nodeOfMember } from "./peer/identity.ts";
 import { type LedKeys, writeQueueMetrics } from "./queue_metrics.ts";
 import type { VerificationState } from "./verification.ts";
 
@@ -57,6 +59,11 @@ export interface NodeFigures extends DatabaseFigures {
   >;
   /** How many nodes may fail before any group loses its majority. */
   readonly failuresTolerated: number;
+  /** The zone of each member whose zone is known. */
+  readonly zones: ReadonlyMap<HostId, string>;
+  readonly zoneLosses: readonly ZoneLoss[];
+  /** True if a member is this node, or is connected to it. */
+  isUp(host: HostId): boolean;
   /** How far this node's clock is ahead of the clocks of a majority; 0 if the clock is right. */
   readonly clockAheadMs: number;
   /** The groups whose replica belongs on this node, but doesn't vote. */
@@ -159,6 +166,7 @@ export class NodeMetrics {
     writePeers(text, peers, node);
     writeDatabaseMetrics(text, { node, reader, limits, requestRateOf });
     writeGroups(text, node);
+    writeZones(text, node);
     writeLags(text, node);
     writeVerification(text, node.verification);
     writeStore(text, node, reader.mayCount(DEFAULT));
@@ -360,6 +368,34 @@ function writeGroups(text: MetricsText, node: NodeFigures): void {
     dkv_groups_without_leader: [
       "The groups without a leader, which serve no writes.",
       others.filter(({ leader }) => leader === null).length,
+    ],
+  });
+}
+
+/**
+ * The label isn't called `zone`, because many setups give each target a label with that name.
+ * Prometheus would then rename dkv's label, and the alerts would name the wrong zone.
+ */
+function writeZones(
+  text: MetricsText,
+  { zones, zoneLosses, isUp }: NodeFigures,
+): void {
+  // While a node is replaced, it has two members.
+  const nodes = Map.groupBy(zones.keys(), nodeOfMember);
+  text.add({
+    dkv_zone_loss_survived: [
+      "Whether every database and shard would keep its majority without the zone.",
+      zoneLosses.map(({ zone, stoppedShard }) => [
+        { zone_name: zone },
+        Number(stoppedShard === ""),
+      ]),
+    ],
+    dkv_zone_node_up: [
+      "Whether a node of the zone is this node, or is connected to it.",
+      [...nodes].map(([peer, hosts]) => [
+        { zone_name: zones.get(hosts[0]!)!, peer },
+        Number(hosts.some(isUp)),
+      ]),
     ],
   });
 }

@@ -7,7 +7,11 @@
 import { type Config, isForDevelopment } from "../base/config.ts";
 import type { Readiness } from "../base/readiness.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
-import type { Copy, StatusResponse } from "../proto/generated/kvstore.ts";
+import type {
+  Copy,
+  StatusResponse,
+  ZoneLoss,
+} from "../proto/generated/kvstore.ts";
 import { membersOf, placeOf } from "../replicate/members.ts";
 import type { DiskSpace } from "./disk_space.ts";
 import { nodeOfMember } from "./peer/identity.ts";
@@ -42,6 +46,9 @@ export interface StatusFacts {
   readonly isReplicated: boolean;
   /** Null if there are no other databases than `default`. */
   readonly weakest: WeakestGroup | null;
+  /** The zone of each member whose zone is known. */
+  readonly zones: ReadonlyMap<string, string>;
+  readonly zoneLosses: readonly ZoneLoss[];
   /** Why a member's replica of `default` doesn't count; null if it counts. */
   readonly shortfallOf: (member: string) => Shortfall | null;
   readonly isConnected: (nodeId: string) => boolean;
@@ -68,7 +75,8 @@ export function statusOf(node: StatusFacts, config: Config) {
     clusterVersionMax: CLUSTER_VERSION_MAX,
     members: memberStatus(main, nodes, node.isConnected).map((member) => {
       const shortfall = node.shortfallOf(member.memberId);
-      return { ...member, ...shortfall !== null && { shortfall } };
+      const zone = node.zones.get(member.memberId);
+      return { ...member, zone, ...shortfall !== null && { shortfall } };
     }),
     writeRefusal: node.writeRefusal ?? "",
     ...node.space,
@@ -84,6 +92,7 @@ export function statusOf(node: StatusFacts, config: Config) {
     damagedFiles: node.verification.damaged,
     weakestShard: weakest?.name ?? "",
     spareReplicas: weakest?.spareReplicas ?? 0,
+    zoneLosses: node.zoneLosses,
     // The caller replaces these fields if the client asks about another database than `default`.
     shards: 0,
     proxies: false,

@@ -49,6 +49,28 @@ groups:
         annotations:
           summary: "A database of {{ $labels.job }} can't lose another node, or couldn't replace it. dkv status says why"
 
+      # 0 for a zone none of whose nodes is running, as far as Prometheus and the other nodes can tell.
+      - record: dkv:zone_up
+        expr: max by (job, zone_name) (dkv_zone_node_up)
+
+      - alert: DkvZoneDown
+        expr: dkv:zone_up == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The zone {{ $labels.zone_name }} of {{ $labels.job }} is down: none of its nodes can be reached"
+
+      # A cluster in one zone isn't meant to survive its loss. While a zone is down, DkvZoneDown names the cause.
+      - alert: DkvCannotLoseZone
+        expr: >
+          min by (job, zone_name) (dkv_zone_loss_survived and on (job, instance) dkv_ready == 1) == 0
+          and on (job) count by (job) (dkv:zone_up) > 1
+          unless on (job) (dkv:zone_up == 0 or dkv:node_returned)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The loss of the zone {{ $labels.zone_name }} would stop a database of {{ $labels.job }}. dkv status names it"
+
       - alert: DkvNodeNotReady
         expr: dkv:node_ready == 0
         for: 10m
@@ -56,8 +78,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} isn't ready. Its page /health says why"
 
+      # A zone that is down breaks a link from each other node to each of its nodes, which would bury DkvZoneDown.
       - alert: DkvLinkBroken
-        expr: dkv_peer_connected == 0
+        expr: >
+          dkv_peer_connected == 0
+          unless on (job, peer) (dkv_zone_node_up and on (job, zone_name) dkv:zone_up == 0)
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -104,19 +104,40 @@ async function list({ cli, client, monitor }: Context): Promise<void> {
   const all = await membersIn(monitor);
   const { notReady } = await client.status();
   const list = notReady === "" ? await client.databases.list() : null;
-  const members = all.map(({ nodeId, address, isVoter, problem, reason }) => {
+  const hasZones = all.some(({ zone }) => zone !== undefined);
+  const members = all.map((member) => {
+    const { nodeId, address, zone = null, isVoter, problem, reason } = member;
     const replicas = list && shardsOn(nodeId, list).length;
     const drain = list?.drainingNodes.includes(nodeId) &&
       (replicas === 0 ? "drained" : "draining");
     const state = [reason ?? problem, drain].filter(Boolean).join(", ");
     const role = isVoter ? "voter" : "learner";
-    return { nodeId, address, role, replicas, state: state || "ready" };
+    return {
+      nodeId,
+      address,
+      ...hasZones && { zone },
+      role,
+      replicas,
+      state: state || "ready",
+    };
   });
   const lines = table(
-    ["NODE", "ADDRESS", "ROLE", "REPLICAS", "STATE"],
-    members.map((member) =>
-      Object.values(member).map((cell) => `${cell ?? "?"}`)
-    ),
+    [
+      "NODE",
+      "ADDRESS",
+      ...hasZones ? ["ZONE"] : [],
+      "ROLE",
+      "REPLICAS",
+      "STATE",
+    ],
+    members.map(({ nodeId, address, zone, role, replicas, state }) => [
+      nodeId,
+      address,
+      ...hasZones ? [zone ?? "-"] : [],
+      role,
+      `${replicas ?? "?"}`,
+      state,
+    ]),
   );
   await cli.printNow({ members }, lines);
 }

@@ -11,6 +11,7 @@ import { type ActivityEvent, Admin } from "../../client/admin.ts";
 import type { NodeStatus } from "../../client/client.ts";
 import {
   isFine,
+  membersOf,
   type NodeRow,
   STALLED,
   summaryOf,
@@ -78,7 +79,7 @@ const STATUS_FLAGS = {
 export const status = command({
   about: "print the state of every node",
   details: [
-    "The first line says how many nodes the cluster can lose. If it doesn't accept writes, the exit code is 5.",
+    "The first line says how many nodes the cluster can lose, and with zones, whether it can lose a zone. If it doesn't accept writes, the exit code is 5.",
     "LAG is the number of log entries that a node is behind. --json prints more, such as a hash of each node's data.",
     "SIZE is what all databases take on a node, and FREE is the space left on its disk.",
     "History is how far back a database can be read and reverted, and how much of its size is old versions. Further lines name the space of finished jobs and, for administrators, the oldest hold on the history.",
@@ -236,16 +237,24 @@ export function statusTable(rows: readonly NodeRow[]): string[] {
   // The table is wide enough without a column of zeros. `--json` prints everything.
   const hasMessages = statuses.some(({ messages }) => messages > 0);
   const counts = hasMessages ? "KEYS MESSAGES" : "KEYS";
+  const zones = new Map(
+    membersOf(rows).map(({ nodeId, zone }) => [nodeId, zone]),
+  );
+  const hasZones = [...zones.values()].some((zone) => zone !== undefined);
+  const zoneCell = (nodeId: string) =>
+    hasZones ? [zones.get(nodeId) ?? "-"] : [];
+  const place = hasZones ? "ADDRESS ZONE" : "ADDRESS";
   const headings =
-    `NODE ADDRESS ROLE LAG REVISION ${counts} SIZE FREE VERSION TZDATA`;
+    `NODE ${place} ROLE LAG REVISION ${counts} SIZE FREE VERSION TZDATA`;
   const cells = rows.map((row) => {
     const { address, status } = row;
     if (status === undefined) {
       const member = members.findLast((known) => known.address === address);
-      return [member?.nodeId ?? "?", address, failureText(row)];
+      const nodeId = member?.nodeId ?? "?";
+      return [nodeId, address, ...zoneCell(nodeId), failureText(row)];
     }
     const { nodeId, role, appliedIndex, revision, keys, version } = status;
-    if (isLimited(status)) return [nodeId, address, role];
+    if (isLimited(status)) return [nodeId, address, ...zoneCell(nodeId), role];
     const numbers = [newest - appliedIndex, revision, keys].map(String);
     if (hasMessages) numbers.push(String(status.messages));
     const sizes = [status.diskBytes, status.availableBytes].map((bytes) =>
@@ -254,6 +263,7 @@ export function statusTable(rows: readonly NodeRow[]): string[] {
     return [
       nodeId,
       address,
+      ...zoneCell(nodeId),
       role,
       ...numbers,
       ...sizes,

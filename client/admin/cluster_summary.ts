@@ -1,6 +1,6 @@
 /**
  * The first line of `dkv status` and of the console: whether the cluster accepts writes, and how
- * many nodes it can lose before it doesn't.
+ * many nodes it can lose before it doesn't, or which zones.
  *
  * @module
  */
@@ -12,6 +12,7 @@ import {
 } from "../../proto/formats/node_status.ts";
 import { counted, listed } from "../../base/text.ts";
 import type { ConnectionFailure } from "../transport/unreachable.ts";
+import { type ZoneMember, zoneVerdictOf } from "./zone_summary.ts";
 
 /** The status of one node, or the reason why it is unknown. */
 export interface NodeRow {
@@ -69,6 +70,8 @@ export interface ClusterSummary {
   readonly mayStopNode?: true;
   /** True if any one node can be lost and replaced, while every database accepts writes. */
   readonly survivesLoss?: true;
+  /** True if the cluster has several zones, and the loss of one would stop a database. */
+  readonly dependsOnZone?: true;
   /** True for a single node for development that accepts writes. It needn't survive a loss. */
   readonly isForDevelopment?: true;
   /** True if `text` is the warning of one node, and begins with the id of that node. */
@@ -97,10 +100,13 @@ export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
     const verb = acceptsWrites ? "accepts" : "does not accept";
     return { acceptsWrites, text: `${verb} writes; log in to see more` };
   }
+  const informed = statuses.filter((status) =>
+    status === view || status.notReady === ""
+  );
   // Take the most pessimistic report about the weakest shard. The nodes can disagree, because they
   // reach different replicas, and their information differs in age.
-  const [{ weakestShard, spareReplicas } = view] = statuses.filter((status) =>
-    status.weakestShard !== "" && (status === view || status.notReady === "")
+  const [{ weakestShard, spareReplicas } = view] = informed.filter((status) =>
+    status.weakestShard !== ""
   ).sort((a, b) => a.spareReplicas - b.spareReplicas);
   if (warning !== undefined && spareReplicas >= 0) return warning;
   const members = membersOf(rows);
@@ -126,20 +132,33 @@ export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
     const text = `no majority for ${weakestShard}: ${cause}`;
     return { acceptsWrites: false, text };
   }
-  return survivalOf(statuses, { members, weakestShard, spareReplicas });
+  const zones = zoneVerdictOf(informed, members);
+  const survival = survivalOf(statuses, {
+    members,
+    weakestShard,
+    spareReplicas,
+    survivesZone: zones.type === "survives",
+  });
+  if (!("text" in zones)) return survival;
+  return {
+    ...survival,
+    text: `${survival.text}; ${zones.text}`,
+    ...zones.type === "stops" && { dependsOnZone: true },
+  };
 }
 
 /** True if the summary gives no reason to act. */
 export function isFine(summary: ClusterSummary): boolean {
+  if (summary.dependsOnZone) return false;
   return summary.survivesLoss ?? summary.isForDevelopment ?? false;
 }
 
 /** How many nodes a cluster that accepts writes can lose. */
 function survivalOf(
   statuses: readonly NodeStatus[],
-  { members, weakestShard, spareReplicas }:
+  { members, weakestShard, spareReplicas, survivesZone }:
     & Pick<NodeStatus, "weakestShard" | "spareReplicas">
-    & { members: readonly MemberCondition[] },
+    & { members: readonly MemberCondition[]; survivesZone: boolean },
 ): ClusterSummary {
   const acceptsWrites = true;
   const problems = problemText(members);
@@ -187,7 +206,8 @@ function survivalOf(
   const spare = weakestShard === ""
     ? complete - majority
     : Math.min(complete - majority, spareReplicas);
-  const text = `survives the loss of ${counted(spare, "node")}${more}`;
+  const zone = survivesZone ? ", or of any one zone" : "";
+  const text = `survives the loss of ${counted(spare, "node")}${zone}${more}`;
   return { acceptsWrites, text, mayStopNode: true, survivesLoss: true };
 }
 
@@ -217,14 +237,9 @@ function viewOf(statuses: readonly NodeStatus[]): NodeStatus | undefined {
   )[0];
 }
 
-export interface MemberCondition {
-  readonly nodeId: string;
+export interface MemberCondition extends ZoneMember {
   readonly address: string;
-  /** False for a node that was added, and hasn't joined yet. */
-  readonly isStarted: boolean;
   readonly isVoter: boolean;
-  /** True if it responds, or if others are connected to it. */
-  readonly isRunning: boolean;
   /** Why it isn't a complete copy that can vote; empty if it is. */
   readonly problem: string;
   /** The problem without its explanation, if it has an explanation. */
@@ -255,7 +270,10 @@ function conditionOf(
   // doesn't respond. So a claim to be connected to a stalled node is ignored.
   const isRunning = connected && !row?.isStalled || own !== undefined;
   const isStarted = !memberId.endsWith("/invited");
-  const condition = { nodeId, address, isVoter, isStarted, isRunning };
+  // The best informed node may run an older release, or may never have heard from this member.
+  const zone = rows.flatMap(({ status }) => status?.members ?? [])
+    .find((member) => member.nodeId === nodeId && member.zone)?.zone;
+  const condition = { nodeId, address, zone, isVoter, isStarted, isRunning };
   if (!isRunning && row?.hasResponded) {
     return {
       ...condition,

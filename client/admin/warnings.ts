@@ -12,11 +12,13 @@ import { HISTORY_ADVICE } from "../../base/space_advice.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import {
   isFine,
+  membersOf,
   type NodeRow,
   summaryOf,
   timeZoneWarningOf,
   upgradeOf,
 } from "./cluster_summary.ts";
+import { downZoneLinesOf } from "./zone_summary.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import type { DatabaseInfo, DatabaseList } from "../databases/databases.ts";
 
@@ -42,6 +44,7 @@ export const SUMMARY_WARNING: Warning<readonly NodeRow[]> = {
     ["DkvNodeNotReady", "dkv_ready"],
     ["DkvDatabaseNoMajority", "dkv_failures_tolerated"],
     ["DkvDatabaseCannotLoseNode", "dkv_failures_tolerated"],
+    ["DkvCannotLoseZone", "dkv_zone_loss_survived"],
     ["DkvLinkBroken", "dkv_peer_connected"],
     ["DkvMemberBehind", "dkv_member_lag_entries"],
     ["DkvDataDiffers", "dkv_data_differs"],
@@ -64,6 +67,10 @@ export const NODE_WARNINGS: readonly Warning<readonly NodeRow[]>[] = [
         statusesOf(rows).find((status) => status.clusterId)?.clusterId;
       return ownId ? [`The other nodes are in cluster ${ownId}`] : [];
     },
+  },
+  {
+    alerts: [["DkvZoneDown", "dkv_zone_node_up"]],
+    lines: (rows) => downZoneLinesOf(membersOf(rows)),
   },
   {
     alerts: [["DkvDiskSlow", "dkv_disk_slow"]],

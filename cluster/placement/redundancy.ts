@@ -1,7 +1,8 @@
 /**
- * Counts the replicas that each group can rely on, and answers three questions with the result:
+ * Counts the replicas that each group can rely on, and answers four questions with the result:
  *
  * - How many more nodes may fail, and be replaced, before some group loses its majority?
+ * - Which group would lose its majority with a whole zone (`zone_loss.ts`)?
  * - May a member of `default` be removed or replaced? Its data directory is never accepted again.
  * - Does a node that has just started still wait for replicas?
  *
@@ -18,10 +19,11 @@
  * @module
  */
 
+import type { ZoneLoss } from "../../proto/generated/kvstore.ts";
 import type { FollowerReport } from "../../proto/generated/peer.ts";
 import type { Configuration } from "../../replicate/message.ts";
 import { isInvited, isRejoined, nodeOfMember } from "../peer/identity.ts";
-import { futureMembersOf } from "../../replicate/members.ts";
+import { futureMembersOf, membersOf } from "../../replicate/members.ts";
 import {
   type CatalogueReader,
   DEFAULT,
@@ -36,6 +38,8 @@ import {
   FollowerReports,
   type ReportingCore,
 } from "./follower_reports.ts";
+import { spareOf } from "./majority.ts";
+import { groupsStoppedByZone, type VotingGroup } from "./zone_loss.ts";
 
 /**
  * A group counts as new for one to two periods of this many ticks. Its nodes need some time to
@@ -108,6 +112,8 @@ export interface RedundancyOptions {
   readonly catalogue: () => CatalogueReader;
   /** True if the node runs with the data directory of this host, and is connected. */
   readonly isUp: (host: HostId) => boolean;
+  /** The zone of a node; null if it has none, or if this node doesn't know it. */
+  readonly zoneOf: (nodeId: string) => string | null;
   /** Whether this node's replica of a group votes, and has the right data. */
   readonly votesIn: (group: GroupId) => boolean;
   /** Whether this node's replica of a group runs before its file has been verified. */
@@ -118,6 +124,16 @@ export interface RedundancyOptions {
   readonly isFull: () => boolean;
   /** Whether this node's disk has no room for a copy of its largest replica. */
   readonly lacksCopyRoom: () => boolean;
+}
+
+/** The results that need a visit to all groups. Optional fields are computed on demand. */
+interface CachedResults {
+  readonly epoch: number;
+  readonly configuration: Configuration;
+  readonly weakest: WeakestGroup | null;
+  isReplicated?: boolean;
+  /** `zones` lists the hosts and their zones, from which `losses` was computed. */
+  zoneLosses?: { readonly zones: string; readonly losses: readonly ZoneLoss[] };
 }
 
 export class Redundancy {
@@ -132,18 +148,8 @@ export class Redundancy {
    * If such a replica is then dropped, the node keeps waiting for its replacement.
    */
   readonly #awaited = new Set<GroupId>();
-  /**
-   * The results of {@linkcode weakest} and {@linkcode isReplicated}, which visit all groups. They
-   * are kept until the catalogue, the members, a connection or a report changes.
-   */
-  #cached:
-    | {
-      readonly epoch: number;
-      readonly configuration: Configuration;
-      readonly weakest: WeakestGroup | null;
-      isReplicated?: boolean;
-    }
-    | null = null;
+  /** Kept until the catalogue, the members, a connection or a report changes. */
+  #cached: CachedResults | null = null;
   #ticks = 0;
   /**
    * The epochs of the catalogue at the start of the previous and of the current period of
@@ -236,6 +242,10 @@ export class Redundancy {
 
   /** The weakest group other than `default`; null if there are no others. */
   get weakest(): WeakestGroup | null {
+    return this.#results.weakest;
+  }
+
+  get #results(): CachedResults {
     const { epoch } = this.#catalogue;
     const configuration = this.#options.configuration();
     if (
@@ -244,7 +254,7 @@ export class Redundancy {
     ) {
       this.#cached = { epoch, configuration, weakest: this.#findWeakest() };
     }
-    return this.#cached.weakest;
+    return this.#cached;
   }
 
   #findWeakest(): WeakestGroup | null {
@@ -278,7 +288,7 @@ export class Redundancy {
    */
   get isReplicated(): boolean {
     if ((this.weakest?.spareReplicas ?? 1) > 0) return true;
-    return this.#cached!.isReplicated ??= this.#catalogue.groups()
+    return this.#results.isReplicated ??= this.#catalogue.groups()
       .every((group) => this.#spare(group) > 0 || this.#isComplete(group));
   }
 
@@ -346,6 +356,51 @@ export class Redundancy {
       this.weakest?.spareReplicas ?? Infinity,
       this.nodesWithoutCopyRoom.length > 0 ? 0 : Infinity,
     );
+  }
+
+  /** The zone of each member that has joined, if the zone is known. */
+  get zones(): Map<HostId, string> {
+    const { configuration, zoneOf } = this.#options;
+    const zones = new Map<HostId, string>();
+    for (const host of membersOf(configuration())) {
+      const zone = isInvited(host) ? null : zoneOf(nodeOfMember(host));
+      if (zone !== null) zones.set(host, zone);
+    }
+    return zones;
+  }
+
+  /** What the loss of each zone would stop; empty if no node has a zone. */
+  get zoneLosses(): readonly ZoneLoss[] {
+    const { zones } = this;
+    if (zones.size === 0) return [];
+    const results = this.#results;
+    const key = [...zones].join();
+    if (results.zoneLosses?.zones !== key) {
+      const stopped = groupsStoppedByZone(this.#votingGroups, zones);
+      const losses = [...stopped].map(([zone, id]) => ({
+        zone,
+        stoppedShard: id === null ? "" : this.nameOf(id),
+      }));
+      results.zoneLosses = { zones: key, losses };
+    }
+    return results.zoneLosses.losses;
+  }
+
+  /** All groups. `default` comes first, because the logins of all databases depend on it. */
+  get #votingGroups(): VotingGroup[] {
+    const voterSets = this.#defaultVoterSets.map((hosts) =>
+      hosts.map((host) => ({ host, counts: this.shortfallOf(host) === null }))
+    );
+    const others = this.#catalogue.groups().map((group) => ({
+      id: group.id,
+      voterSets: voterSetsOf(group).map((replicas) =>
+        replicas.map((replica) => ({
+          host: replica.host,
+          counts: this.#shortfallIn(group, replica) === null,
+        }))
+      ),
+    }));
+    return [{ id: DEFAULT, voterSets }, ...others];
   }
 
   /** Why a member's replica of `default` doesn't count; null if it counts. */
@@ -654,16 +709,4 @@ function voterSetsOf(group: GroupPlacement): (readonly PlacedReplica[])[] {
   const { replicas, former } = group;
   const staying = replicas.filter((replica) => !isReplacement(replica, group));
   return [replicas, ...former.map((replica) => [...staying, replica])];
-}
-
-/** How many more voters count than a majority needs, in the set that has the fewest to spare. */
-function spareOf<Voter>(
-  sets: readonly (readonly Voter[])[],
-  counts: (voter: Voter) => boolean,
-): number {
-  return Math.min(
-    ...sets.map((voters) =>
-      voters.filter(counts).length - Math.floor(voters.length / 2) - 1
-    ),
-  );
 }

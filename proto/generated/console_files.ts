@@ -76,6 +76,7 @@ import client_admin_response_stream_ts from "../../client/admin/response_stream.
 import client_admin_revisions_ts from "../../client/admin/revisions.ts" with { type: "text" };
 import client_admin_single_node_ts from "../../client/admin/single_node.ts" with { type: "text" };
 import client_admin_warnings_ts from "../../client/admin/warnings.ts" with { type: "text" };
+import client_admin_zone_summary_ts from "../../client/admin/zone_summary.ts" with { type: "text" };
 import client_calls_arguments_ts from "../../client/calls/arguments.ts" with { type: "text" };
 import client_calls_keys_ts from "../../client/calls/keys.ts" with { type: "text" };
 import client_calls_list_iterator_ts from "../../client/calls/list_iterator.ts" with { type: "text" };
@@ -336,6 +337,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/admin/revisions.ts": client_admin_revisions_ts,
   "client/admin/single_node.ts": client_admin_single_node_ts,
   "client/admin/warnings.ts": client_admin_warnings_ts,
+  "client/admin/zone_summary.ts": client_admin_zone_summary_ts,
   "client/calls/arguments.ts": client_calls_arguments_ts,
   "client/calls/keys.ts": client_calls_keys_ts,
   "client/calls/list_iterator.ts": client_calls_list_iterator_ts,

@@ -8667,6 +8667,8 @@ export interface StatusResponse {
    * its own machine can reach it.
    */
   readonly isForDevelopment?: boolean | undefined;
+  /** One entry for each zone. Empty if no node has a zone, and from a node of release 0.3.0. */
+  readonly zoneLosses: readonly (ZoneLoss)[];
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -8722,6 +8724,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $setAsideBytes: StatusResponse["setAsideBytes"];
   const $nodesWithoutCopyRoom: StatusResponse["nodesWithoutCopyRoom"][number][] = [];
   let $isForDevelopment: StatusResponse["isForDevelopment"];
+  const $zoneLosses: StatusResponse["zoneLosses"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8863,6 +8866,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $spareReplicas = reader.int64("spareReplicas");
         break;
       }
+      case 1602: {
+        reader.countElement($zoneLosses);
+        $zoneLosses.push(reader.message(readZoneLoss));
+        break;
+      }
       case 240: {
         $isReplicated = reader.bool();
         break;
@@ -8947,10 +8955,10 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 170, 171, 172, 173, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 190, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 170, 171, 172, 173, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 200, 30, 31, 120, 140, 141, 190, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
     }
   }
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases, availableBytes: $availableBytes, copyLacksBytes: $copyLacksBytes, setAsideBytes: $setAsideBytes, nodesWithoutCopyRoom: $nodesWithoutCopyRoom, isForDevelopment: $isForDevelopment };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases, availableBytes: $availableBytes, copyLacksBytes: $copyLacksBytes, setAsideBytes: $setAsideBytes, nodesWithoutCopyRoom: $nodesWithoutCopyRoom, isForDevelopment: $isForDevelopment, zoneLosses: $zoneLosses };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -9124,6 +9132,50 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   if (message.isForDevelopment !== undefined) {
     writer.boolean(190, message.isForDevelopment);
   }
+  for (const element of message.zoneLosses) {
+    const opened = writer.open(200);
+    writeZoneLoss(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** What the loss of all nodes of a zone would stop. A node without a zone counts as lost, too. */
+export interface ZoneLoss {
+  /** The name of the zone. */
+  readonly zone: string;
+  /**
+   * A database, or a shard such as events#12, that would have no majority: `default` if that is one
+   * of them. Empty if the cluster would survive the loss.
+   */
+  readonly stoppedShard: string;
+}
+
+export function readZoneLoss(reader: pb.Reader): ZoneLoss {
+  let $zone: ZoneLoss["zone"] = "";
+  let $stoppedShard: ZoneLoss["stoppedShard"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $zone = reader.string();
+        break;
+      }
+      case 18: {
+        $stoppedShard = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { zone: $zone, stoppedShard: $stoppedShard };
+}
+
+export function writeZoneLoss(writer: pb.Writer, message: ZoneLoss): void {
+  if (message.zone !== "") {
+    writer.string(1, message.zone);
+  }
+  if (message.stoppedShard !== "") {
+    writer.string(2, message.stoppedShard);
+  }
 }
 
 /** A member of the cluster. */
@@ -9151,6 +9203,11 @@ export interface Member {
    * yet. Absent if the replica counts, and in the status of another database.
    */
   readonly shortfall?: string | undefined;
+  /**
+   * The zone of the member's node. Absent if it has none, if the node that sends this status
+   * doesn't know it, and in the status of another database.
+   */
+  readonly zone?: string | undefined;
 }
 
 export function readMember(reader: pb.Reader): Member {
@@ -9162,6 +9219,7 @@ export function readMember(reader: pb.Reader): Member {
   let $progress: Member["progress"] = "";
   let $connected: Member["connected"] = false;
   let $shortfall: Member["shortfall"];
+  let $zone: Member["zone"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9196,10 +9254,14 @@ export function readMember(reader: pb.Reader): Member {
         $shortfall = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 20]);
+      case 170: {
+        $zone = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 20, 21]);
     }
   }
-  return { memberId: $memberId, nodeId: $nodeId, address: $address, suffrage: $suffrage, matchIndex: $matchIndex, progress: $progress, connected: $connected, shortfall: $shortfall };
+  return { memberId: $memberId, nodeId: $nodeId, address: $address, suffrage: $suffrage, matchIndex: $matchIndex, progress: $progress, connected: $connected, shortfall: $shortfall, zone: $zone };
 }
 
 export function writeMember(writer: pb.Writer, message: Member): void {
@@ -9226,6 +9288,9 @@ export function writeMember(writer: pb.Writer, message: Member): void {
   }
   if (message.shortfall !== undefined) {
     writer.string(20, message.shortfall);
+  }
+  if (message.zone !== undefined) {
+    writer.string(21, message.zone);
   }
 }
 

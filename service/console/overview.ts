@@ -243,7 +243,7 @@ export function nodeTable(
   const isLed = leaderOf(rows) !== undefined;
   const newest = Math.max(...rows.map((row) => row.status?.commitIndex ?? 0));
   const cells = membersOf(rows).map((member) => {
-    const { nodeId, address, reason, problem, isRunning } = member;
+    const { nodeId, address, zone, reason, problem, isRunning } = member;
     const { status } = rows.find((row) => row.status?.nodeId === nodeId) ?? {};
     const role = status?.role ?? "running";
     const state = problem
@@ -254,7 +254,10 @@ export function nodeTable(
     return [
       [
         strong(null, nodeId),
-        note(address + (status ? ` · ${status.version}` : "")),
+        note(
+          [address, zone && `zone ${zone}`, status?.version].filter(Boolean)
+            .join(" · "),
+        ),
       ],
       [state, detail && note(detail)],
       typeof lag === "number" ? formatCount(lag) : "–",

@@ -42,6 +42,9 @@ type Handlers = HandlersOf<typeof CLUSTER_METHODS, Context>;
 /** How long `Top` waits for the samples of another node. A slower node is reported as missing. */
 const TOP_TIMEOUT_MS = 1500;
 
+/** Replaces the name of a database that the caller may not use. */
+const HIDDEN_DATABASE = "another database";
+
 const { header: _, ...EMPTY_STATUS } = readStatusResponse(new Reader(NO_BYTES));
 
 /** The handlers that serve the whole cluster, whichever database the client uses. */
@@ -73,7 +76,12 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
         ...!admin.mayCount(caller, name ?? DEFAULT) &&
           { keys: 0, messages: 0, indexes: undefined, stateHash: "" },
         ...all.weakestShard !== "" && !mayUse(all.weakestShard) &&
-          { weakestShard: "another database" },
+          { weakestShard: HIDDEN_DATABASE },
+        zoneLosses: all.zoneLosses.map((loss) =>
+          loss.stoppedShard === "" || mayUse(loss.stoppedShard)
+            ? loss
+            : { ...loss, stoppedShard: HIDDEN_DATABASE }
+        ),
       };
     }
     // `notReady` and `warning` need no login, because `/readyz` shows them to everyone.

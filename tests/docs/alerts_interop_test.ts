@@ -53,6 +53,8 @@ const EXPECTED = {
     "DkvReplicasMissing",
   ],
   "a lost database": ["DkvDatabaseNoMajority"],
+  "a needed zone": ["DkvCannotLoseZone"],
+  "a lost zone": ["DkvZoneDown"],
   "different data": ["DkvDataDiffers"],
   "an old certificate": ["DkvCertificateExpires"],
   "an old backup": ["DkvBackupOld"],
@@ -321,6 +323,61 @@ programTest(
         values("dkv_failures_tolerated").some((count) => count < 0),
     );
     assertFired(fired, "a lost database");
+  },
+);
+
+/** The alerts about zones and links, once a cluster's nodes have noticed all that is down. */
+async function zoneAlertsOf(
+  cluster: TestCluster,
+  { brokenLinks = 0 } = {},
+): Promise<string[]> {
+  const fired = await alertsWhen(
+    cluster,
+    (values) =>
+      !values("dkv_ready").includes(0) &&
+      values("dkv_peer_connected").filter((value) => value === 0).length ===
+        brokenLinks &&
+      values("dkv_failures_tolerated").every((count) =>
+        count === (brokenLinks === 0 ? 1 : 0)
+      ),
+  );
+  return fired.filter((name) => /Zone|Link/.test(name));
+}
+
+programTest(
+  ["promtool"],
+  "alerts: a lost zone has one alert, in place of those about its links",
+  async () => {
+    await using cluster = await TestCluster.start({
+      inProcess: true,
+      zones: ["east", "north", "west"],
+    });
+    assertEquals(await zoneAlertsOf(cluster), []);
+    await cluster.stop("node3");
+    assertEquals(await zoneAlertsOf(cluster, { brokenLinks: 2 }), [
+      ...EXPECTED["a lost zone"],
+    ]);
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire if one of two zones is needed, but not for the only zone",
+  async () => {
+    await using two = await TestCluster.start({
+      inProcess: true,
+      zones: ["east", "east", "west"],
+    });
+    assertEquals(await zoneAlertsOf(two), [...EXPECTED["a needed zone"]]);
+    await using one = await TestCluster.start({
+      inProcess: true,
+      zones: ["east", "east", "east"],
+    });
+    assertEquals(await zoneAlertsOf(one), []);
+    await one.stop("node3");
+    assertEquals(await zoneAlertsOf(one, { brokenLinks: 2 }), [
+      ...EXPECTED["a broken link"],
+    ]);
   },
 );
 

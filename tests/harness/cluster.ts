@@ -69,6 +69,8 @@ export interface TestClusterOptions {
   readonly httpHosts?: readonly string[];
   /** `httpOrigins` in the configuration file. Default: none. */
   readonly httpOrigins?: readonly string[];
+  /** The zones of the first nodes, in their order. Default: none. */
+  readonly zones?: readonly string[];
   /** `zoneinfo` in the configuration file, as a name in the test's directory. Default: none. */
   readonly zoneinfo?: string;
   /** `kvConnect` in the configuration file. If set, the nodes also serve HTTP. */
@@ -675,9 +677,10 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     address: (id: string) => string,
   ): Promise<void> {
     const { kvConnect, settings = {} } = this.#options;
-    const nodes = this.ids.map((id) => ({
+    const nodes = this.ids.map((id, at) => ({
       id,
       address: address(id),
+      zone: this.#options.zones?.[at],
       ...(kvConnect && { http: this.#httpAddresses.get(id) }),
     }));
     const allowedPeers = [

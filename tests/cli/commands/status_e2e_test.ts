@@ -52,6 +52,7 @@ Deno.test("status: lag is counted from the highest index", () => {
     revision: 3,
     shards: 0,
     weakestShard: "",
+    zoneLosses: [],
     isReplicated: false,
     diskWarning: "",
     copies: nodeId === "node1" ? [copy] : [],

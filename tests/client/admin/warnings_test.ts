@@ -29,7 +29,8 @@ needs(
   "warnings: each has an alert that reads its metric",
   () => {
     const rules = Deno.readTextFileSync(`${ROOT}config/alerts.yml`)
-      .replaceAll("dkv:node_ready", "dkv_ready").split("- alert: ");
+      .replaceAll("dkv:node_ready", "dkv_ready")
+      .replaceAll("dkv:zone_up", "dkv_zone_node_up").split("- alert: ");
     const conditionOf = (name: string) =>
       rules.find((rule) => rule.startsWith(`${name}\n`))?.split("labels:")[0] ??
         "";

@@ -12,6 +12,7 @@ import { Catalogue, UNLIMITED } from "../../../store/catalogue.ts";
 
 /** A node without troubles, which leads no group. */
 const HEALTHY = {
+  zoneOf: () => null,
   isVerifying: () => false,
   coreOf: () => undefined,
   isFull: () => false,
