@@ -127,6 +127,8 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   message = 0;
   /** When that message was sent. */
   sentMs = 0;
+  /** The size of the pipeline's operations in flight, once that message was sent. */
+  windowBytes = 0;
   /** True if the request names an operation to follow that has ended without being sent. */
   namesUnsent = false;
   /** If the last attempt has no response by this time, its stream counts as dead. */

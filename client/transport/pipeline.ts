@@ -16,8 +16,8 @@
  *
  * Other modules make the remaining decisions: `operation_lifecycle.ts` numbers, orders and settles
  * the operations, `send_queue.ts` holds them while they wait, `retry.ts` says what follows an
- * error, `load_shedder.ts` refuses the excess under overload, and `parallel_get.ts` saves a single
- * get a round trip.
+ * error, `send_window.ts` keeps the excess of an overload in the client, `load_shedder.ts` refuses
+ * it, and `parallel_get.ts` saves a single get a round trip.
  *
  * nginx limits the total size of a stream. So after a response with a `server` header, the client
  * ends each stream before 1 MiB, and opens another.
@@ -57,6 +57,7 @@ import {
 } from "./pending_operation.ts";
 import { type FailedCall, isAnswer, type RetryDecision } from "./retry.ts";
 import { SendQueue } from "./send_queue.ts";
+import { SendWindow } from "./send_window.ts";
 import { SEQUENCES_MAX, type Session } from "./session.ts";
 import { attend } from "./worker_requests.ts";
 
@@ -123,6 +124,7 @@ export class Pipeline {
   #parallelGet: ParallelGet<PendingOperation> | null = null;
   #lastMessage = 0;
   readonly #shedder = new LoadShedder();
+  readonly #window = new SendWindow();
   /** When an operation last had to wait for others, by `performance.now()`. */
   #heldUpMs = -Infinity;
   /** When the store last answered an operation, by `performance.now()`. */
@@ -387,6 +389,7 @@ export class Pipeline {
       const length = OPERATION_HEAD_BYTES + pending.encoded.length;
       const count = this.#inFlight + batch.length;
       const isFull = count >= IN_FLIGHT_MAX ||
+        !this.#window.hasRoomFor(pending) ||
         !hasWrite && batch.length >= MESSAGE_READS_MAX ||
         bytes > 0 && bytes + length > MESSAGE_BYTES ||
         count > 0 && this.#connections.inFlightBytes > IN_FLIGHT_BYTES_MAX;
@@ -396,6 +399,7 @@ export class Pipeline {
       pending.isInFlight = true;
       queue.unparkBehind(pending);
       this.#connections.inFlightBytes += pending.bytes;
+      this.#window.bytes += pending.bytes;
       bytes += OPERATION_HEAD_BYTES + pending.encoded.length;
       hasWrite ||= pending.sequence > 0;
     }
@@ -447,6 +451,7 @@ export class Pipeline {
     let since: number | undefined;
     for (const pending of batch) {
       bytes += OPERATION_HEAD_BYTES + pending.encoded.length;
+      pending.windowBytes = this.#window.bytes;
       if (pending.sequence === 0) continue;
       if (pending.since < 0) pending.since = this.#position.index;
       // A message has one index for all its writes. A lower index is always safe.
@@ -537,14 +542,17 @@ export class Pipeline {
 
   /** Call before the operations of `results` leave the stream. */
   #measureRoundTrip(
-    { inFlight }: Stream,
+    { inFlight, endpoint }: Stream,
     results: readonly api.PipelineResult[],
   ): void {
     const first = results.find(isFinalResult);
     const answered = first && inFlight.get(first.id);
     if (answered === undefined) return;
     this.#answeredMs = performance.now();
-    this.#shedder.roundTripMs = this.#answeredMs - answered.sentMs;
+    const roundTripMs = this.#answeredMs - answered.sentMs;
+    this.#shedder.roundTripMs = roundTripMs;
+    const distanceMs = endpoint.connection.roundTripMs;
+    this.#window.measure(answered, { roundTripMs, distanceMs });
   }
 
   /**
@@ -642,6 +650,7 @@ export class Pipeline {
     this.#inFlight--;
     pending.isInFlight = false;
     this.#connections.inFlightBytes -= pending.bytes;
+    this.#window.bytes -= pending.bytes;
   }
 
   // ---------------------------------------------------------------- streams
@@ -745,6 +754,7 @@ export class Pipeline {
   /** Does what has become due. The watcher of deadlines calls it while there are operations. */
   #check(nowMs: number): void {
     if (this.#inFlight === 0 && this.#queue.isEmpty) {
+      this.#window.reset();
       this.#stopWatching?.();
       this.#stopWatching = null;
       return;

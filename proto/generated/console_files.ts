@@ -227,6 +227,7 @@ import client_transport_pipeline_ts from "../../client/transport/pipeline.ts" wi
 import client_transport_retry_ts from "../../client/transport/retry.ts" with { type: "text" };
 import client_transport_web_runtime_ts from "../../client/transport/web_runtime.ts" with { type: "text" };
 import client_transport_send_queue_ts from "../../client/transport/send_queue.ts" with { type: "text" };
+import client_transport_send_window_ts from "../../client/transport/send_window.ts" with { type: "text" };
 import client_transport_session_ts from "../../client/transport/session.ts" with { type: "text" };
 import client_transport_silence_ts from "../../client/transport/silence.ts" with { type: "text" };
 import client_transport_tracing_ts from "../../client/transport/tracing.ts" with { type: "text" };
@@ -488,6 +489,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transport/retry.ts": client_transport_retry_ts,
   "client/transport/runtime.ts": client_transport_web_runtime_ts,
   "client/transport/send_queue.ts": client_transport_send_queue_ts,
+  "client/transport/send_window.ts": client_transport_send_window_ts,
   "client/transport/session.ts": client_transport_session_ts,
   "client/transport/silence.ts": client_transport_silence_ts,
   "client/transport/tracing.ts": client_transport_tracing_ts,

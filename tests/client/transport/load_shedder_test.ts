@@ -137,6 +137,13 @@ const LOADS = {
   "pages": [page, 30, 30],
   "puts": [put, 400, 400],
   "puts of a few keys": [(kv, n) => put(kv, n % 7), 400, 400],
+  // The node needs longer than the timeout for as many of these as a pipeline may have in flight.
+  "large puts": [
+    (kv, n) => kv.put(`${n}`, new Uint8Array(5000), { timeoutMs }),
+    20,
+    20,
+  ],
+  "slow transactions": [transaction, 60, 30],
   "transactions": [transaction, 400, 200],
   "puts between transactions": [
     (kv, n) => n % 3 === 0 ? transaction(kv, n) : put(kv, n),
@@ -160,6 +167,20 @@ for (const [name, [call, requests, capacity]] of Object.entries(LOADS)) {
     assertEquals(await scene.count(after), { ok: after.length });
   });
 }
+
+test("a slow answer doesn't hold back a burst after the client has been idle", async (scene) => {
+  const slow = await scene.offer(put, { perTick: 1, ticks: 1 });
+  await scene.offer(put, { perTick: 0, ticks: 10 });
+  scene.perTick = 1;
+  assertEquals(await scene.count(slow), { ok: 1 });
+  await scene.offer(put, { perTick: 0, ticks: 5 });
+  scene.perTick = 0;
+  const burst = await scene.offer(put, { perTick: 2000, ticks: 1 });
+  const received = scene.followed.length;
+  scene.perTick = Infinity;
+  await scene.count(burst);
+  assertEquals(received, 2001);
+});
 
 test("during an overload, most of the excess fails without waiting", async (scene) => {
   scene.perTick = 400;
