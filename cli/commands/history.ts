@@ -174,7 +174,7 @@ export const revert = command({
     const parts = [
       `${counted(reverted, "key")} ${dryRun ? "would be " : ""}reverted`,
       changedLater > 0 && `${changedLater} left alone because of later changes`,
-      recreated && `${recreated.count} created again, without the old value`,
+      recreated && `${recreated.count} created again within the period`,
       skipped > 0 &&
       `${skipped} left alone because of a lease, a TTL or their size`,
       refused.length > 0 && `${refused.length} left alone because of an index`,
@@ -209,7 +209,9 @@ function recreatedJson(recreated: RecreatedKeys | undefined): object {
 function noteRecreated({ count, keys }: RecreatedKeys): void {
   for (const { keyBytes } of keys) {
     note(
-      `dkv: ${shownKey(keyBytes)} was created again, and lacks its old value`,
+      `dkv: ${
+        shownKey(keyBytes)
+      } was created again, so its old value may be lost`,
     );
   }
   if (count > keys.length) {

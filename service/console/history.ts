@@ -401,7 +401,7 @@ function outcomeText(
     changedLater > 0 &&
     `${changedLater} left alone because of changes after the selected period.`,
     recreated &&
-    `${recreated.count} created again, without the old value, which the list of deleted keys shows.`,
+    `${recreated.count} created again within the period. The list of deleted keys shows the old values.`,
     skipped > 0 &&
     `${skipped} left alone because the key has a lease, its old value has expired, or it is too large.`,
     ...leftOut.map(({ description }) =>
