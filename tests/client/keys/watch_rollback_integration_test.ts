@@ -35,6 +35,7 @@ for (const database of ["default", "sharded"]) {
       const mirrored = () => !mirror.isStale && mirror.get("dark")?.text();
       await eventually("the mirror", () => mirrored() === "lost");
       assertEquals((await cache.get("dark"))?.text(), "lost");
+      for (let count = 0; count < 50; count++) await kv.increment("flag/count");
 
       await cluster.stop("node1");
       await Deno.remove(data, { recursive: true });
@@ -45,7 +46,8 @@ for (const database of ["default", "sharded"]) {
         "REVISION_COMPACTED",
         kv.watch({ prefix: "", from }).started({ timeoutMs }),
       );
-      await rejectsWith("REVISION_COMPACTED", watch.next());
+      await rejectsWith("REVISION_COMPACTED", Array.fromAsync(watch));
+      await rejectsWith("MALFORMED", kv.put("flag/dark", "refused"));
       await kv.watch({ prefix: "", from: early }).started();
       await eventually("the old value", () => mirrored() === "old");
       await eventually(
