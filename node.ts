@@ -30,6 +30,7 @@ import { LISTENING, type Logger } from "./base/log.ts";
 import { processEnvironment } from "./cluster/environment.ts";
 import type { Peers } from "./cluster/peer/peers.ts";
 import { NodeHost } from "./cluster/host.ts";
+import { StaleAddresses } from "./cluster/stale_addresses.ts";
 import { QuestionConnections } from "./cluster/peer/question_connections.ts";
 import { checkRuntime } from "./cluster/runtime_check.ts";
 import { TimeZoneSource } from "./cluster/time_zone_source.ts";
@@ -283,6 +284,7 @@ export class Node {
       defaultLoader,
       saveIdentity: (next) => saveIdentity(directory, next),
       known: this.#enrollment.known,
+      stale: new StaleAddresses(directory),
       ask: askWith(this.#credentials, this.#questionConnections),
       logger,
       metrics: this.#monitor.metrics,

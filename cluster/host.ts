@@ -54,6 +54,7 @@ import { hasRepairTurn } from "./repair_turns.ts";
 import { Replicas } from "./replicas.ts";
 import { SlowDisk } from "./slow_disk.ts";
 import { Splits } from "./split/splits.ts";
+import type { StaleAddresses } from "./stale_addresses.ts";
 import { removed } from "./start_decision.ts";
 import type { StatusFacts } from "./status.ts";
 import { Ticker } from "./ticker.ts";
@@ -83,6 +84,8 @@ export interface NodeHostOptions {
   readonly saveIdentity: (identity: MemberIdentity) => void;
   /** What this node remembers about the data directories of the other members. */
   readonly known: KnownMembers;
+  /** The stored addresses that this node must not use, because its data directory has moved. */
+  readonly stale: StaleAddresses;
   /** Asks another node about the cluster, even if that node refuses to connect to this node. */
   readonly ask: Ask;
   readonly logger: Logger;
@@ -266,6 +269,8 @@ export class NodeHost<N extends Network = Network> {
       zones: redundancy.zones,
       zoneLosses: redundancy.zoneLosses,
       shortfallOf: (member) => redundancy.shortfallOf(member),
+      addressOf: (configuration, member) =>
+        this.addresses.ofMember(configuration, member),
       isConnected: (nodeId) => this.peers.connected(nodeId),
     };
   }
@@ -665,13 +670,14 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makeAddresses(): PeerAddresses {
-    const { config, identity, directory, known, logger } = this.#options;
+    const { config, identity, directory, known, stale, logger } = this.#options;
     return new PeerAddresses({
       config,
       identity,
       directory,
       main: this.replicas.defaultGroup,
       known,
+      stale,
       isConnected: (nodeId) => this.peers.connected(nodeId),
       mayReach: this.#environment.mayReach,
       onAddresses: (addresses) => this.peers.setAddresses(addresses),
@@ -790,12 +796,13 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makePeers(): N {
-    const { config, identity, logger } = this.#options;
+    const { config, identity, stale, logger } = this.#options;
     const { zone } = nodeOf(config, identity.nodeId);
     return this.#environment.connect({
       hello: () => ({
         ...helloOf(this.data, this.#options),
         ...zone !== null && { zone },
+        ...stale.text !== "" && { staleAddresses: stale.text },
       }),
       clusterVersion: () => this.version.current,
       position: () => this.position,

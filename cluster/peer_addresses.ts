@@ -10,6 +10,9 @@
  *   the configuration file          nodes that are not members: they may join
  * ```
  *
+ * The first source doesn't count for an address that is stale (`stale_addresses.ts`). Such an
+ * address counts again once its node connects and names it, or an operator gives it again.
+ *
  * @module
  */
 
@@ -17,6 +20,7 @@ import { isSameAddress } from "../base/address.ts";
 import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
+import { listed } from "../base/text.ts";
 import type { CatalogueChange } from "../proto/generated/entry.ts";
 import type { Hello } from "../proto/generated/peer.ts";
 import {
@@ -32,6 +36,7 @@ import type { NodeId } from "./peer/handshake.ts";
 import { MEMBERS_MAX, membersOf, placeOf } from "../replicate/members.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
 import { invitationAt, type JoinRequest } from "./group/join.ts";
+import type { NodeAddress, StaleAddresses } from "./stale_addresses.ts";
 
 /** The group `default`, whose members are the nodes of the cluster. */
 export interface MembersGroup {
@@ -58,13 +63,14 @@ export interface PeerAddressesOptions {
   readonly main: MembersGroup;
   /** Remembers the data directory of each member, and refuses any other directory. */
   readonly known: Pick<KnownMembers, "refusalOf" | "remember">;
+  readonly stale: StaleAddresses;
   /** True if this node has an open connection to the other node. */
   readonly isConnected: (nodeId: NodeId) => boolean;
   /** Whether this process is permitted to connect to `host:port`. */
   readonly mayReach: (address: string) => boolean;
   /** Called with the address of every other node, when any address may have changed. */
   readonly onAddresses: (addresses: ReadonlyMap<NodeId, string>) => void;
-  readonly logger: Pick<Logger, "warn" | "error">;
+  readonly logger: Pick<Logger, "info" | "warn" | "error">;
 }
 
 /** The other nodes of the cluster, and the nodes that may join it. */
@@ -99,11 +105,63 @@ export class PeerAddresses {
     this.#file = new Map(
       options.config.nodes.map(({ id, address }) => [id, address]),
     );
+    this.#noticeMove();
+    this.#warnIfUnlisted();
+  }
+
+  get #own(): NodeAddress {
+    const { config, identity: { nodeId } } = this.#options;
+    return { nodeId, address: nodeOf(config, nodeId).address };
+  }
+
+  /** Makes the stored addresses stale if the data directory was last used at another address. */
+  #noticeMove(): void {
+    const { main, stale, config, directory, logger } = this.#options;
+    const stored = [main.appliedConfiguration, main.latestConfiguration]
+      .flatMap(({ places = [] }) => places)
+      .map(({ member, address }) => ({
+        nodeId: nodeOfMember(member),
+        address,
+      }));
+    const previous = stale.startAt(this.#own, stored);
+    if (previous === null) return;
+    logger.info(
+      `${directory} was last used at ${previous}, and may be a copy. So this node looks for the ` +
+        `other members at their addresses in ${config.path || "--nodes"}`,
+    );
   }
 
   /**
-   * Checks at the start that the address of every member is known. A node that joined the cluster
-   * later skips the check, because it may have to learn addresses from the cluster first.
+   * The address to report for a member: its stored address unless that is stale, or else its
+   * address in the configuration file. Undefined if neither exists.
+   */
+  ofMember(configuration: Configuration, member: MemberId): string | undefined {
+    const nodeId = nodeOfMember(member);
+    const address = placeOf(configuration, member)?.address;
+    const isUsable = address !== undefined &&
+      !this.#options.stale.has({ nodeId, address });
+    return isUsable ? address : this.#file.get(nodeId);
+  }
+
+  /** Call with an address that an operator has given for a node. It is no longer stale. */
+  confirm(given: NodeAddress): void {
+    if (this.#options.stale.update({ confirmed: [given] })) {
+      this.#configurations = [];
+    }
+  }
+
+  /** The nodes of the members for which neither the cluster nor the file has a usable address. */
+  get #withoutAddress(): NodeId[] {
+    const configuration = this.#options.main.latestConfiguration;
+    return membersOf(configuration).filter((member) =>
+      !isInvitedByAddress(member) &&
+      this.ofMember(configuration, member) === undefined
+    ).map(nodeOfMember);
+  }
+
+  /**
+   * Checks at the start that the cluster or the file has an address for every member. A node that
+   * joined later skips the check, because it may have to learn addresses from the cluster first.
    *
    * @throws {DkvError} IDENTITY_MISMATCH
    */
@@ -112,7 +170,8 @@ export class PeerAddresses {
     if (isRejoined(memberId)) return;
     const configuration = main.latestConfiguration;
     const unknown = membersOf(configuration).find((member) =>
-      this.#addressOf(configuration, member) === undefined
+      placeOf(configuration, member) === undefined &&
+      !this.#file.has(nodeOfMember(member))
     );
     if (unknown === undefined) return;
     const nodeId = nodeOfMember(unknown);
@@ -213,6 +272,7 @@ export class PeerAddresses {
     onAddresses(this.current());
     if (!hasApplied) return;
     this.#warnIfMoved();
+    this.#warnIfUnlisted();
     this.#warnIfOutgrown();
   }
 
@@ -238,13 +298,31 @@ export class PeerAddresses {
     );
   }
 
+  /** Warns if the configuration file lacks members whose stored addresses are stale. */
+  #warnIfUnlisted(): void {
+    const { main, config, logger } = this.#options;
+    const { places = [] } = main.latestConfiguration;
+    const unlisted = this.#withoutAddress.filter((nodeId) =>
+      places.some(({ member }) => nodeOfMember(member) === nodeId)
+    );
+    if (unlisted.length === 0) return;
+    logger.warn(
+      `add ${listed(unlisted)} to ${
+        config.path || "--nodes"
+      } and restart this node: ` +
+        "a data directory that was moved or copied doesn't use the addresses that the cluster had stored",
+    );
+  }
+
   #warnIfMoved(): void {
     const { main, config, identity, logger } = this.#options;
-    const place = placeOf(main.appliedConfiguration, identity.memberId);
-    const { address } = nodeOf(config, identity.nodeId);
-    if (place === undefined || isSameAddress(place.address, address)) return;
+    const expected = this.ofMember(
+      main.appliedConfiguration,
+      identity.memberId,
+    )!;
+    if (isSameAddress(expected, this.#own.address)) return;
     logger.warn(
-      `the cluster expects this node at ${place.address}: change its address in ${
+      `the cluster expects this node at ${expected}: change its address in ${
         config.path || "its options"
       } ` +
         "and restart it",
@@ -253,6 +331,8 @@ export class PeerAddresses {
 
   /** Whether a node that isn't in {@linkcode current} may connect anyway. */
   mayJoin(hello: Hello): boolean {
+    // After a move, only the member itself can tell this node where it is.
+    if (this.#withoutAddress.includes(hello.nodeId)) return true;
     if (!isRejoined(hello.memberId)) return false;
     const configuration = this.#options.main.latestConfiguration;
     return invitationAt(configuration, hello.address) !== undefined ||
@@ -307,7 +387,23 @@ export class PeerAddresses {
     this.#zones.set(nodeId, hello.zone || null);
     // The next tick computes the addresses again, and this node connects to the new one.
     if (this.#learnAddress(hello)) this.#configurations = [];
+    if (this.#updateStale(hello)) this.#configurations = [];
     return null;
+  }
+
+  /**
+   * Confirms the addresses of the connected nodes. A node that has moved, or is still joining, also
+   * takes over the stale addresses in a hello. Otherwise, an empty or lagging directory among
+   * copies would get the original's addresses with the log or a snapshot, and would use them.
+   * Returns true if the stale addresses have changed.
+   */
+  #updateStale({ staleAddresses }: Hello): boolean {
+    const { main, identity, stale } = this.#options;
+    const isJoining = isRejoined(identity.memberId) && !main.hasJoined;
+    return stale.update({
+      learned: isJoining || stale.text !== "" ? staleAddresses : "",
+      confirmed: [this.#own, ...this.#hellos.values()],
+    });
   }
 
   /**
@@ -371,14 +467,6 @@ export class PeerAddresses {
     }
   }
 
-  #addressOf(
-    configuration: Configuration,
-    member: MemberId,
-  ): string | undefined {
-    return placeOf(configuration, member)?.address ??
-      this.#file.get(nodeOfMember(member));
-  }
-
   /**
    * The address of every other node, from all sources. Later configurations take precedence. The
    * earlier configuration is included for the members that are being removed: they still need the
@@ -388,7 +476,7 @@ export class PeerAddresses {
     const found = new Map<NodeId, string>();
     for (const configuration of configurations) {
       for (const member of membersOf(configuration)) {
-        const address = this.#addressOf(configuration, member);
+        const address = this.ofMember(configuration, member);
         if (isInvitedByAddress(member)) continue;
         if (address !== undefined) found.set(nodeOfMember(member), address);
       }

@@ -122,7 +122,9 @@ export function cutOffReason(contact: ClusterContact): string {
   const { otherVoters } = contact;
   const unreachable = otherVoters.filter(({ isResponsive }) => !isResponsive);
   const withAddress = ({ nodeId, address }: VoterContact) =>
-    address === undefined ? nodeId : `${nodeId} at ${address}`;
+    address === undefined
+      ? `${nodeId} (not in this node's configuration)`
+      : `${nodeId} at ${address}`;
   const missing = unreachable.find(({ refusal }) => refusal)?.refusal ??
     `cannot reach ${listed(unreachable.map(withAddress))}`;
   if (2 * unreachable.length >= contact.voterCount) {

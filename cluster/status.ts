@@ -12,7 +12,8 @@ import type {
   StatusResponse,
   ZoneLoss,
 } from "../proto/generated/kvstore.ts";
-import { membersOf, placeOf } from "../replicate/members.ts";
+import { membersOf } from "../replicate/members.ts";
+import type { Configuration } from "../replicate/message.ts";
 import type { DiskSpace } from "./disk_space.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import type { Shortfall, WeakestGroup } from "./placement/redundancy.ts";
@@ -52,11 +53,16 @@ export interface StatusFacts {
   /** Why a member's replica of `default` doesn't count; null if it counts. */
   readonly shortfallOf: (member: string) => Shortfall | null;
   readonly isConnected: (nodeId: string) => boolean;
+  /** The address of a member; undefined if this node knows none that it may report. */
+  readonly addressOf: (
+    configuration: Configuration,
+    member: string,
+  ) => string | undefined;
 }
 
 /** Most fields of a `StatusResponse` about `default`, with `revision` in place of the header. */
 export function statusOf(node: StatusFacts, config: Config) {
-  const { cluster, nodes } = config;
+  const { cluster } = config;
   const { main, readiness: { isReady, reason }, weakest } = node;
   const memberCount = membersOf(main.latestConfiguration).length;
   return {
@@ -73,7 +79,7 @@ export function statusOf(node: StatusFacts, config: Config) {
     version: RELEASE,
     clusterVersion: main.clusterVersion,
     clusterVersionMax: CLUSTER_VERSION_MAX,
-    members: memberStatus(main, nodes, node.isConnected).map((member) => {
+    members: memberStatus(main, node).map((member) => {
       const shortfall = node.shortfallOf(member.memberId);
       const zone = node.zones.get(member.memberId);
       return { ...member, zone, ...shortfall !== null && { shortfall } };
@@ -124,23 +130,20 @@ function roleOf({ member, role, latestConfiguration }: ReplicaSummary): string {
 
 /**
  * Lists the members of a replica's group. Only the leader knows how far each member has copied the
- * log. `nodes` has the addresses that the replicated configuration lacks.
+ * log.
  */
 export function memberStatus(
   { member, latestConfiguration: configuration, progress }: ReplicaSummary,
-  nodes: Config["nodes"],
-  isConnected: (nodeId: string) => boolean,
+  { addressOf, isConnected }: Pick<StatusFacts, "addressOf" | "isConnected">,
 ) {
   const { learners } = configuration;
   return membersOf(configuration).map((memberId) => {
     const nodeId = nodeOfMember(memberId);
-    const known = nodes.find(({ id }) => id === nodeId);
     const follower = progress.get(memberId);
     return {
       memberId,
       nodeId,
-      address: placeOf(configuration, memberId)?.address ??
-        known?.address ?? "",
+      address: addressOf(configuration, memberId) ?? "",
       suffrage: learners.includes(memberId) ? "learner" : "voter",
       matchIndex: follower?.match ?? 0,
       progress: follower?.state ?? "",

@@ -39,7 +39,10 @@ import type { Splits } from "../cluster/split/splits.ts";
 /** What the services need from `cluster/host.ts`. */
 export interface HostParts {
   readonly replicas: Replicas;
-  readonly addresses: Pick<PeerAddresses, "isUp" | "of">;
+  readonly addresses: Pick<
+    PeerAddresses,
+    "isUp" | "of" | "ofMember" | "confirm"
+  >;
   readonly users: KnownUsers;
   readonly memory: NodeMemory;
   readonly health: Pick<NodeHealth, "readiness">;
@@ -96,7 +99,7 @@ function openServices(
     isExposed: !config.isInsecure && !isLocal(nodeOf(config, id)),
     audit,
   };
-  const admin = adminOf(host, { ...shared, nodes: config.nodes });
+  const admin = adminOf(host, shared);
   const readQueue = new ReadQueue(resources);
   const requestBuckets = new RequestBuckets({ nowMs: () => performance.now() });
   const router = new DatabaseRouter({
@@ -146,11 +149,12 @@ function adminOf(
   host: HostParts,
   options: Pick<
     AdminServiceOptions,
-    "settings" | "isExposed" | "audit" | "nodes"
+    "settings" | "isExposed" | "audit"
   >,
 ): AdminService {
   return new AdminService(host.replicas.main.group, {
     ...options,
+    addresses: host.addresses,
     mayReach,
     healthOf: (group) => host.redundancy.healthOf(group),
     // A voting replica on this node is more up to date than the last report of its leader.

@@ -15,7 +15,6 @@
  */
 
 import { addressProblem, isSameAddress } from "../base/address.ts";
-import type { NodeConfig } from "../base/config.ts";
 import { DkvError, OutcomeUnknownError } from "../base/errors.ts";
 import {
   invitedMember,
@@ -28,6 +27,7 @@ import {
   isJoint,
   placeOf,
 } from "../replicate/members.ts";
+import type { PeerAddresses } from "../cluster/peer_addresses.ts";
 import type { ChangeRefusal } from "../cluster/group/join.ts";
 import type {
   Configuration,
@@ -42,8 +42,8 @@ export interface MemberInfo {
   /** False for an invited node that has not joined yet. */
   readonly isStarted: boolean;
   /**
-   * The `host:port` that the cluster has stored for the node, or else the address in this node's
-   * configuration file. Null if neither exists.
+   * The `host:port` that the cluster has stored for the node, unless it is stale, or else the
+   * address in this node's configuration file. Null if neither exists.
    */
   readonly address: string | null;
   /** Its address if it was invited by address, otherwise its `nodeId`. Does not change. */
@@ -63,8 +63,7 @@ export type MemberChange =
 const PROPOSE_TICKS = 10;
 
 export interface MembershipOptions {
-  /** The nodes in this node's configuration. */
-  readonly nodes: readonly Pick<NodeConfig, "id" | "address">[];
+  readonly addresses: Pick<PeerAddresses, "ofMember" | "confirm">;
   /** Whether this process may connect to `host:port`. */
   readonly mayReach: (address: string) => boolean;
 }
@@ -109,9 +108,8 @@ export class Membership {
         nodeId,
         isLearner: configuration.learners.includes(member),
         isStarted: !isInvited(member),
-        address: place?.address ?? this.#options.nodes.find(({ id }) =>
-          id === nodeId
-        )?.address ?? null,
+        address: this.#options.addresses.ofMember(configuration, member) ??
+          null,
         invitedAs: place?.invitedAs ?? nodeId,
       };
     }).sort((a, b) => a.nodeId < b.nodeId ? -1 : 1);
@@ -147,7 +145,9 @@ export class Membership {
     if (type === "move" || known === undefined) return;
     if (isSameAddress(known.address ?? "", address)) return;
     refuse(
-      `${nodeId} is already a member, at ${known.address}. To move it, use: dkv member replace`,
+      `${nodeId} is already a member, at ${
+        known.address ?? "an unknown address"
+      }. To move it, use: dkv member replace`,
     );
   }
 
@@ -162,7 +162,10 @@ export class Membership {
     wanted: MemberChange,
     { timeoutMs, isOver }: ChangeLimits,
   ): Promise<void> {
-    if ("address" in wanted) this.#checkAddress(nodeId, wanted);
+    if ("address" in wanted) {
+      this.#checkAddress(nodeId, wanted);
+      this.#options.addresses.confirm({ nodeId, address: wanted.address });
+    }
     const end = performance.now() + timeoutMs;
     let reason = "too few voters are reachable";
     /** Changes that were sent and may still take effect. */

@@ -150,6 +150,11 @@ export interface Hello {
   readonly protocolVersionMax?: number | undefined;
   /** The node's zone, if it has one. The configuration of the other node may not list it. */
   readonly zone?: string | undefined;
+  /**
+   * The stored addresses that the node doesn't use, because its data directory was moved or copied
+   * since they were stored: ID=HOST:PORT,… Absent if there are none.
+   */
+  readonly staleAddresses?: string | undefined;
 }
 
 export function readHello(reader: pb.Reader): Hello {
@@ -165,6 +170,7 @@ export function readHello(reader: pb.Reader): Hello {
   let $position: Hello["position"] = 0;
   let $protocolVersionMax: Hello["protocolVersionMax"];
   let $zone: Hello["zone"];
+  let $staleAddresses: Hello["staleAddresses"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -215,10 +221,14 @@ export function readHello(reader: pb.Reader): Hello {
         $protocolVersionMax = reader.uint64("protocolVersionMax");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11]);
+      case 162: {
+        $staleAddresses = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11, 20]);
     }
   }
-  return { protocolVersion: $protocolVersion, clusterName: $clusterName, fingerprint: $fingerprint, clusterId: $clusterId, nodeId: $nodeId, memberId: $memberId, incarnation: $incarnation, softwareVersion: $softwareVersion, address: $address, position: $position, protocolVersionMax: $protocolVersionMax, zone: $zone };
+  return { protocolVersion: $protocolVersion, clusterName: $clusterName, fingerprint: $fingerprint, clusterId: $clusterId, nodeId: $nodeId, memberId: $memberId, incarnation: $incarnation, softwareVersion: $softwareVersion, address: $address, position: $position, protocolVersionMax: $protocolVersionMax, zone: $zone, staleAddresses: $staleAddresses };
 }
 
 export function writeHello(writer: pb.Writer, message: Hello): void {
@@ -257,6 +267,9 @@ export function writeHello(writer: pb.Writer, message: Hello): void {
   }
   if (message.zone !== undefined) {
     writer.string(14, message.zone);
+  }
+  if (message.staleAddresses !== undefined) {
+    writer.string(20, message.staleAddresses);
   }
 }
 
@@ -2556,6 +2569,7 @@ function readHelloInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   let $position: Hello["position"] = 0;
   let $protocolVersionMax: Hello["protocolVersionMax"];
   let $zone: Hello["zone"];
+  let $staleAddresses: Hello["staleAddresses"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -2606,10 +2620,14 @@ function readHelloInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         $protocolVersionMax = reader.uint64("protocolVersionMax");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11]);
+      case 162: {
+        $staleAddresses = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11, 20]);
     }
   }
-  return { type, protocolVersion: $protocolVersion, clusterName: $clusterName, fingerprint: $fingerprint, clusterId: $clusterId, nodeId: $nodeId, memberId: $memberId, incarnation: $incarnation, softwareVersion: $softwareVersion, address: $address, position: $position, protocolVersionMax: $protocolVersionMax, zone: $zone };
+  return { type, protocolVersion: $protocolVersion, clusterName: $clusterName, fingerprint: $fingerprint, clusterId: $clusterId, nodeId: $nodeId, memberId: $memberId, incarnation: $incarnation, softwareVersion: $softwareVersion, address: $address, position: $position, protocolVersionMax: $protocolVersionMax, zone: $zone, staleAddresses: $staleAddresses };
 }
 
 function readMessagesInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

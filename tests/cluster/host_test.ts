@@ -6,6 +6,7 @@ import { SYSTEM_CLOCK } from "../../base/clock.ts";
 import { allSteps, Scheduler } from "../../base/scheduler.ts";
 import { parseConfig } from "../../base/config.ts";
 import { Logger } from "../../base/log.ts";
+import { StaleAddresses } from "../../cluster/stale_addresses.ts";
 import { breakDisks } from "../harness/broken_disk.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { TRUSTED } from "../../store/caller.ts";
@@ -54,6 +55,7 @@ async function openHost(directory: string) {
       identity,
       saveIdentity: () => {},
       known: new KnownMembers(directory),
+      stale: new StaleAddresses(directory),
       ask: () => {},
       logger,
       metrics,

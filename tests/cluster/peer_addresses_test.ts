@@ -1,8 +1,10 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
+import { canonicalAddress } from "../../base/address.ts";
 import { parseConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { JoinRequest } from "../../cluster/group/join.ts";
 import { PeerAddresses } from "../../cluster/peer_addresses.ts";
+import { StaleAddresses } from "../../cluster/stale_addresses.ts";
 import type { Hello } from "../../proto/generated/peer.ts";
 import {
   changeConfiguration,
@@ -56,7 +58,12 @@ class Fixture {
     changeCatalogue: ({ node }: { node: string }) => this.draining.delete(node),
   };
 
-  constructor(latest: Configuration = THREE, memberId = "node1") {
+  /** `disk.saved` is the contents of `address.json`. */
+  constructor(
+    latest: Configuration = THREE,
+    memberId = "node1",
+    disk: { saved?: unknown } = {},
+  ) {
     this.change(latest);
     const log = (text: string) => void this.logged.push(text);
     this.addresses = new PeerAddresses({
@@ -65,10 +72,14 @@ class Fixture {
       directory: "data/node1",
       main: this.main,
       known: { refusalOf: () => null, remember: () => {} },
+      stale: new StaleAddresses("data/node1", {
+        readJson: () => disk.saved,
+        writeJson: (_path, json) => void (disk.saved = json),
+      }),
       isConnected: () => this.isConnected,
       mayReach: (address) => !this.forbidden.has(address),
       onAddresses: () => this.onAddresses(),
-      logger: { warn: log, error: log },
+      logger: { info: () => {}, warn: log, error: log },
     });
   }
 
@@ -292,4 +303,78 @@ Deno.test("peer addresses: a node's own zone is remembered while it is down", ()
   assertEquals(node.addresses.zoneOf("node2"), "rack-2");
   node.connect(hello("node2", { memberId: "node2" }));
   assertEquals(node.addresses.zoneOf("node2"), null);
+});
+
+/** node2 was moved, and node4 was added. The file doesn't list node4. */
+const GROWN = changeConfiguration(THREE, {
+  addLearners: ["node4/aa"],
+  places: [
+    { member: "node2", address: "127.0.0.1:7" },
+    { member: "node4/aa", address: "127.0.0.1:4" },
+  ],
+});
+const STORED = { ...FROM_FILE, node2: ":7", node4: ":4" };
+
+/** The disk of a node1 that was last started at this address. */
+function usedAt(address: string): { saved?: unknown } {
+  return { saved: { address, stale: [] } };
+}
+
+Deno.test("peer addresses: only a directory at an unexpected address gives up the stored addresses", () => {
+  assertEquals(new Fixture(GROWN, "node1", {}).ports(), STORED);
+  const respelled = usedAt("localhost:1");
+  assertEquals(new Fixture(GROWN, "node1", respelled).ports(), STORED);
+  const expected = changeConfiguration(GROWN, {
+    places: [{ member: "node1", address: "127.0.0.1:1" }],
+  });
+  assertEquals(new Fixture(expected, "node1", usedAt("a:1")).ports(), STORED);
+  assertEquals(new Fixture(GROWN, "node1", usedAt("a:1")).ports(), FROM_FILE);
+});
+
+Deno.test("peer addresses: a moved directory uses the addresses that are stored later, and no others", () => {
+  const disk = usedAt("a:1");
+  new Fixture(GROWN, "node1", disk);
+  const later = changeConfiguration(GROWN, {
+    places: [
+      { member: "node1", address: "127.0.0.1:1" },
+      { member: "node3", address: "127.0.0.1:8" },
+    ],
+  });
+  assertEquals(new Fixture(later, "node1", disk).ports(), {
+    ...FROM_FILE,
+    node3: ":8",
+  });
+});
+
+Deno.test("peer addresses: a stale address counts again when its node or an operator names it", () => {
+  const disk = usedAt("a:1");
+  const node = new Fixture(GROWN, "node1", disk);
+  assertEquals(node.logged.length, 1);
+  assert(node.logged[0]!.includes("add node4 to nodes.json"));
+  const node4 = hello("node4", { memberId: "node4/aa" });
+  assert(node.addresses.mayJoin(node4));
+  node.connect(node4);
+  node.connect(hello("node2", { memberId: "node2", address: "127.0.0.1:2" }));
+  const restarted = new Fixture(GROWN, "node1", disk);
+  assertEquals(restarted.ports(), { ...FROM_FILE, node4: ":4" });
+  restarted.addresses.confirm({ nodeId: "node2", address: "127.0.0.1:7" });
+  assertEquals(restarted.ports(), STORED);
+});
+
+Deno.test("peer addresses: only a moved or joining node takes over the stale addresses of another", () => {
+  const node3 = hello("node3", {
+    memberId: "node3",
+    address: "127.0.0.1:3",
+    staleAddresses: ["node2=127.0.0.1:7", "node4=127.0.0.1:4"]
+      .map((entry) => entry.replace(/(?<==).*/, canonicalAddress)).join(),
+  });
+  const portsAfterCatchingUp = (node: Fixture) => {
+    node.connect(node3);
+    node.change(GROWN);
+    return node.ports();
+  };
+  const moved = new Fixture(THREE, "node1", usedAt("a:1"));
+  assertEquals(portsAfterCatchingUp(moved), FROM_FILE);
+  assertEquals(portsAfterCatchingUp(new Fixture(THREE, "node1/bb")), FROM_FILE);
+  assertEquals(portsAfterCatchingUp(new Fixture()), STORED);
 });

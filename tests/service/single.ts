@@ -68,7 +68,7 @@ export function servicesOf(
     finalize: () => {},
     verify: () => {},
     ...shared,
-    nodes: [],
+    addresses: { ofMember: () => undefined, confirm: () => {} },
     mayReach: () => true,
     contentsOf: () => group.store.usage.contents,
     defaultBytes: () => 0,

@@ -16,6 +16,7 @@ import { Scheduler } from "../../base/scheduler.ts";
 import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { Bootstrap, type FinalDecision } from "../../cluster/bootstrap.ts";
 import { NodeHost } from "../../cluster/host.ts";
+import { StaleAddresses } from "../../cluster/stale_addresses.ts";
 import { NodeMetrics } from "../../cluster/metrics.ts";
 import type { Report } from "../../proto/generated/peer.ts";
 import {
@@ -333,6 +334,11 @@ export class Process implements Clock {
       saveIdentity: (identity) =>
         this.files!.write(() => directory.identity = identity),
       known: this.#known,
+      // Simulated machines never change their addresses.
+      stale: new StaleAddresses(name, {
+        readJson: () => undefined,
+        writeJson: () => {},
+      }),
       ask: ({ nodeId }, question) => this.#ask(nodeId, question),
       logger: new Logger({ node: name, sink }),
       metrics: this.#metrics,

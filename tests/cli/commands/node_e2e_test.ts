@@ -146,7 +146,9 @@ programTest(
       await write();
     }
     setHosts("::1 b.test\n");
-    await using _moved = start(`--id b --listen '[::1]:${b}'`);
+    await using moved = start(`--id b --listen '[::1]:${b}'`);
     await write();
+    // The name is the node's address, so its data directory hasn't moved.
+    assertEquals(moved.output.match(/was last used at/), null);
   },
 );

@@ -1457,7 +1457,10 @@ Deno.test("group: a follower that returns gets all entries that it lacks", () =>
 Deno.test("group: the status names a member that no longer responds, although its connection is open", () => {
   const { world, leader, follower } = elected();
   const silent = () =>
-    memberStatus(summaryOf(leader, leader.store.usage.contents), [], () => true)
+    memberStatus(summaryOf(leader, leader.store.usage.contents), {
+      addressOf: () => undefined,
+      isConnected: () => true,
+    })
       .filter(({ connected }) => !connected)
       .map(({ memberId }) => memberId);
   assertEquals(silent(), []);
@@ -1557,7 +1560,7 @@ Deno.test("group: a refused membership change fails at once, with the reason", a
   for (const group of [leader, follower]) {
     const membership = new Membership(group, {
       tickMs: 1,
-      nodes: [],
+      addresses: { ofMember: () => undefined, confirm: () => {} },
       mayReach: () => true,
     });
     const promotion = membership.change("n4", { type: "promote" }, {
