@@ -1,12 +1,25 @@
 /** What the loss of a zone would stop, as a node computes it from a real catalogue and reports. */
 
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
+import { NO_BYTES, Reader } from "../../../base/protobuf.ts";
+import { isFine, summaryOf } from "../../../client/admin/cluster_summary.ts";
+import { voterChange } from "../../../cluster/group/voters.ts";
+import { placeNewGroups } from "../../../cluster/placement/placement.ts";
 import { Redundancy } from "../../../cluster/placement/redundancy.ts";
-import { simpleConfiguration } from "../../../replicate/members.ts";
+import { nodeStatusOf } from "../../../proto/formats/node_status.ts";
+import { readStatusResponse } from "../../../proto/generated/kvstore_client.ts";
+import {
+  changeConfiguration,
+  hasQuorum,
+  leaveJoint,
+  simpleConfiguration,
+} from "../../../replicate/members.ts";
 import type { Configuration } from "../../../replicate/message.ts";
 import { Catalogue, UNLIMITED } from "../../../store/catalogue.ts";
 import { emptyBase } from "../../store/fake_rows.ts";
+
+const EMPTY_STATUS = nodeStatusOf(readStatusResponse(new Reader(NO_BYTES)));
 
 /** A cluster whose nodes are named a, b, c and so on. Each letter of `zones` is a node's zone. */
 class ZonedCluster {
@@ -69,6 +82,25 @@ class ZonedCluster {
       });
     }
     return this.#redundancy.zoneLosses;
+  }
+
+  /** The first line of the status, if node a leads, and only node a responds. */
+  get summary() {
+    const members = this.hosts.map((host) => ({
+      memberId: host,
+      nodeId: host,
+      address: host,
+      zone: this.zoneOf(host),
+      suffrage: this.configuration.learners.includes(host)
+        ? "learner"
+        : "voter",
+      matchIndex: 0,
+      progress: "",
+      connected: !this.down.has(host),
+    }));
+    const own = { nodeId: "a", role: "leader", zoneLosses: this.losses };
+    const status = { ...EMPTY_STATUS, ...own, members };
+    return summaryOf([{ address: "a", status }])!;
   }
 
   /** The zones that a group needs, such as `X:orders`. */
@@ -144,4 +176,109 @@ Deno.test("zone loss: names the shard, also after a node has changed its zone", 
   assertEquals(cluster.needed, "");
   cluster.zones = "XYXYZZ";
   assertEquals(cluster.needed, "X:events#1");
+});
+
+/** Every way to put nodes into up to four zones, except for the names of the zones. */
+function* layoutsOf(nodes: number, first = ""): Generator<string> {
+  if (first.length === nodes) return yield first;
+  for (const zone of "WXYZ".slice(0, new Set(first).size + 1)) {
+    yield* layoutsOf(nodes, first + zone);
+  }
+}
+
+/** A cluster that began with three voters, and whose other nodes have joined one at a time. */
+function grownCluster(zones: string, clusterVersion: number): ZonedCluster {
+  const cluster = new ZonedCluster(zones);
+  const facts = {
+    clusterVersion,
+    leader: "a",
+    zoneOf: (host: string) => cluster.zoneOf(host),
+    isRunning: () => true,
+    hasCaughtUp: () => true,
+  };
+  let members = simpleConfiguration(cluster.hosts.slice(0, 3));
+  for (const host of cluster.hosts.slice(3)) {
+    members = changeConfiguration(members, { addLearners: [host] });
+    const change = voterChange(members, facts);
+    if (change.promote.length + change.demote.length === 0) continue;
+    members = leaveJoint(changeConfiguration(members, change));
+  }
+  cluster.configuration = members;
+  return cluster;
+}
+
+/** Creates a database of four shards, where the placement wants them. */
+function placeDatabase(cluster: ZonedCluster, replicas: number): void {
+  const nodes = cluster.hosts.map((host) => ({
+    host,
+    machine: host,
+    zone: cluster.zoneOf(host),
+    downSinceMs: null,
+    isDraining: false,
+    isDiskFull: false,
+  }));
+  const state = { timeMs: 0, nodes, groups: [] };
+  cluster.create("events", placeNewGroups(state, { groups: 4, replicas }));
+}
+
+/** The names of the groups in which Raft finds no quorum without a zone. */
+function stoppedWithout(cluster: ZonedCluster, zone: string): string[] {
+  const groups = new Map([["default", cluster.configuration]]);
+  for (
+    const [at, id] of cluster.catalogue.database("events")!.groups.entries()
+  ) {
+    const hosts = cluster.catalogue.group(id)!.replicas.map(({ host }) => host);
+    groups.set(`events#${at}`, simpleConfiguration(hosts));
+  }
+  const remains = (host: string) =>
+    !cluster.down.has(host) && cluster.zoneOf(host) !== zone;
+  return [...groups].flatMap(([name, members]) =>
+    hasQuorum(members, remains) ? [] : name
+  );
+}
+
+/** Compares the first line with the quorums. Returns true if the cluster survives each zone. */
+function checkFirstLine(cluster: ZonedCluster): boolean {
+  const { summary } = cluster;
+  const named = new Map<string, string>();
+  const claims = summary.text.matchAll(/zone ([^;]+) would stop ([^;]+)/g);
+  for (const [, zones = "", group = ""] of claims) {
+    for (const zone of zones.split(" or ")) named.set(zone, group);
+  }
+  const context = `${cluster.zones}: ${summary.text}`;
+  const zones = new Set(cluster.zones);
+  for (const zone of zones) {
+    assertEquals(named.get(zone), stoppedWithout(cluster, zone)[0], context);
+  }
+  const survives = named.size === 0;
+  assertEquals(summary.text.includes("any one zone"), survives, context);
+  if (cluster.down.size === 0) {
+    assertEquals(isFine(summary), survives || zones.size === 1, context);
+  }
+  return survives;
+}
+
+Deno.test("zone loss: the first line agrees with the quorums, for 3 to 7 nodes in 1 to 4 zones", () => {
+  const layouts = [3, 4, 5, 6, 7].flatMap((nodes) => [...layoutsOf(nodes)]);
+  // The sums of the Stirling numbers of the second kind: 5 + 15 + 51 + 187 + 715.
+  assertEquals(layouts.length, 973);
+  for (const zones of layouts) {
+    for (const clusterVersion of [13, 14]) {
+      for (const replicas of [3, 5]) {
+        const cluster = grownCluster(zones, clusterVersion);
+        placeDatabase(cluster, replicas);
+        const survives = checkFirstLine(cluster);
+        const zoneCount = new Set(zones).size;
+        if (zoneCount < 3) assert(!survives, zones);
+        else if (clusterVersion === 14 && replicas === 3) {
+          assert(survives, zones);
+        }
+        for (const host of cluster.hosts.slice(1)) {
+          cluster.down.add(host);
+          checkFirstLine(cluster);
+          cluster.down.clear();
+        }
+      }
+    }
+  }
 });
