@@ -359,7 +359,10 @@ function repairReplicas(
   for (const need of needs) {
     const { planned, reason, from } = need;
     const { group } = planned;
-    const isSurplus = group.hosts.length > group.replicasWanted;
+    // A failed replacement is redirected or undone, even if the group has too many replicas.
+    // Dropping its target would also drop its source, even while other replicas are down.
+    const isSurplus = group.hosts.length > group.replicasWanted &&
+      !group.hasFormer;
     if (!isSurplus && cluster.copyBytes >= limits.repairBytesMax) break;
     const to = isSurplus ? null : chooseTarget(cluster, need, isReady);
     if (to !== null && !isReady(to)) continue;

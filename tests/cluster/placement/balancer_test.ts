@@ -403,3 +403,51 @@ Deno.test("balancer: leaders go to their place and stay there, and replicas stay
     assertEquals(new Set(uses(cluster, "zone")), new Set([3]));
   }
 });
+
+/** Six nodes, two in each zone, with 12 groups that have `from` replicas and should have `to`. */
+function resized({ from, to }: { from: number; to: number }): ModelCluster {
+  const cluster = new ModelCluster({ seed: 1 });
+  for (const host of ["a1", "a2", "b1", "b2", "c1", "c2"]) {
+    cluster.addNode({ host, zone: host[0]! });
+  }
+  cluster.addGroups(12, () => ({ replicasWanted: from, bytes: MIB }));
+  cluster.settle();
+  for (const group of cluster.groups.values()) group.replicasWanted = to;
+  return cluster;
+}
+
+Deno.test("balancer: groups reach a new number of replicas, and stay spread over the zones", () => {
+  for (const from of [1, 2, 3, 4, 5]) {
+    for (const to of [1, 2, 3, 4, 5]) {
+      const cluster = resized({ from, to });
+      cluster.settle();
+      for (const { voters } of cluster.groups.values()) {
+        assertEquals(voters.length, to);
+      }
+      assertEquals(new Set(uses(cluster, "zone")), new Set([Math.min(to, 3)]));
+    }
+  }
+});
+
+Deno.test("balancer: a group drops no running replica while another replica is down", () => {
+  const cluster = resized({ from: 5, to: 3 });
+  const group = cluster.groups.get("g1")!;
+  const [running, down] = [group.hosts.slice(0, 3), group.hosts.slice(3)];
+  for (const host of down) cluster.stopNode(host);
+  cluster.run(299_000);
+  assertEquals(group.hosts.length, 5);
+  // The replicas that are down for long are the first to go.
+  cluster.run(4000);
+  assertEquals(group.hosts, running);
+});
+
+Deno.test("balancer: a failed move costs a group with too many replicas no running replica", () => {
+  const cluster = clusterOf({ nodes: 5, groups: 0 });
+  const voters = ["node1", "node2", "node3", "node4", "node5"];
+  const hosts = [...voters.slice(0, 4), "removed"];
+  cluster.addGroup({ id: "g1", hosts, voters, hasFormer: true });
+  cluster.stopNode("node4");
+  assertEquals(new Balancer().decide(cluster.state), [
+    { type: "place", group: "g1", hosts: voters, reason: "lost" },
+  ]);
+});
