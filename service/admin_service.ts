@@ -9,6 +9,7 @@ import { afterChange } from "../base/outcome.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { HISTORY_ADVICE } from "../base/space_advice.ts";
+import { hasVersion14 } from "../base/version.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import type {
   CatalogueChange,
@@ -21,6 +22,7 @@ import {
   type Database,
   DEFAULT,
   type GroupPlacement,
+  isMoving,
 } from "../store/catalogue.ts";
 import { groupToCut, hasCut } from "../store/catalogue_splits.ts";
 import { addContents, type Contents } from "../store/key_index/key_census.ts";
@@ -29,6 +31,7 @@ import type {
   CreateDatabase,
   ListDatabasesResponse,
   Range,
+  SetReplicas,
   Shard,
   SplitShard,
 } from "../proto/generated/kvstore.ts";
@@ -44,7 +47,11 @@ import {
   type CallOptions,
 } from "./admission.ts";
 import { type Audit, describeChange } from "./audit.ts";
-import { hostsAt, placeNewGroups } from "../cluster/placement/placement.ts";
+import {
+  fatalZonesOf,
+  hostsAt,
+  placeNewGroups,
+} from "../cluster/placement/placement.ts";
 import type {
   BalancerGroup,
   ClusterState,
@@ -131,7 +138,7 @@ interface AdministeredReplica {
   readonly configuration: Configuration;
   readonly store: Pick<
     Store,
-    "state" | "users" | "catalogue" | "sessions" | "restore"
+    "state" | "clusterVersion" | "users" | "catalogue" | "sessions" | "restore"
   >;
   readonly ticks: number;
   readonly clock: { readonly wallMs: number };
@@ -495,13 +502,14 @@ export class AdminService {
     const mayKnow = (name: string) =>
       name === DEFAULT || privileges?.mayUse(name);
     const restoring = this.#group.store.restore.hiddenDatabases.filter(mayKnow);
-    const { groups, timeMs } = this.#options.state();
+    const { groups, nodes, timeMs } = this.#options.state();
     const loads = new Map(groups.map((group) => [group.id, group]));
     const visible = catalogue.databases().filter((database) =>
       !database.isRestoring && mayKnow(database.name)
     );
     const databases = visible.map((database) => ({
       ...database,
+      replicas: database.name === DEFAULT ? undefined : database.replicas,
       ...this.#contentsOf(database, options.caller),
       history: this.#historyOf(database, options.caller),
       ...database.name === DEFAULT && this.mayCount(options.caller, DEFAULT) &&
@@ -537,7 +545,8 @@ export class AdminService {
         isStarted && catalogue.isDraining(nodeId)
       )
       .map(({ nodeId }) => nodeId);
-    return { databases, drainingNodes, restoring };
+    const fatalZones = fatalZonesOf(nodes, LIMITS.replicasMax);
+    return { databases, drainingNodes, restoring, fatalZones };
   }
 
   #historyOf({ name, groups }: Database, caller: Caller) {
@@ -601,7 +610,7 @@ export class AdminService {
    * Resolves when the catalogue has changed. The groups of a new database then elect their leaders.
    *
    * @throws {DkvError} the errors of `store/catalogue.ts`; MEMBERSHIP_REFUSED if a node to drain
-   *   isn't a member
+   *   isn't a member; UPGRADE_REQUIRED for a change of the replicas below cluster version 14
    */
   async changeDatabases(
     request: ChangeDatabasesRequest,
@@ -638,6 +647,11 @@ export class AdminService {
           .catch(asOverloaded);
       case "setShardsMax":
         return await change("limit the splits of database", () => request);
+      case "setReplicas":
+        return await change(
+          `set ${request.replicas} replicas for database`,
+          () => this.#replicaChange(request),
+        );
       case "drain": {
         const { isDraining } = request;
         return await change(isDraining ? "drain node" : "use node", () => {
@@ -658,6 +672,21 @@ export class AdminService {
     const hosts = this.#place(shards || 1, replicas);
     const layout = { isSharded: shards > 0, shards: hosts };
     return { type: "createDatabase", name, replicas, quota, ...layout };
+  }
+
+  /**
+   * A node of dkv 0.3.0 can't read this change. So the change waits until the log itself has
+   * cluster version 14, after which no such node can be a member.
+   */
+  #replicaChange({ name, replicas }: SetReplicas): CatalogueChange {
+    if (hasVersion14(this.#group.store)) {
+      return { type: "setReplicas", name, replicas };
+    }
+    throw new DkvError(
+      "UPGRADE_REQUIRED",
+      `Changing the number of replicas needs cluster version 14, but the cluster has ${this.#group.store.clusterVersion}. ` +
+        "Upgrade all nodes, then run: dkv upgrade finalize",
+    );
   }
 
   /** @throws {DkvError} NO_LEADER if the shard to split has no majority */
@@ -831,15 +860,20 @@ function checkLayout(shards: number, replicas: number): void {
 }
 
 function shardInfo(
-  { id, replicas, former }: GroupPlacement,
+  group: GroupPlacement,
   { load, health }: { load: BalancerGroup | undefined; health: GroupHealth },
 ): Shard {
   const { leader = null, leaderLoad = 0, bytes = 0 } = load ?? {};
+  const { id, replicas, former, incoming } = group;
+  const present = [...replicas, ...former].filter(({ id, host }) =>
+    id !== incoming && !health.unavailable.includes(nodeOfMember(host))
+  );
   return {
     group: id,
     replicas: replicas.map(({ host }) => nodeOfMember(host)),
     leaving: former.map(({ host }) => nodeOfMember(host)),
-    isMoving: former.length > 0,
+    presentReplicas: present.length,
+    isMoving: isMoving(group),
     ...health,
     leader: leader === null || health.lacksMajority ? "" : nodeOfMember(leader),
     loadPercent: Math.round(leaderLoad * 100),

@@ -53,6 +53,7 @@ import type {
   PlaceLeaders,
   Quota,
   SetQuota,
+  SetReplicas,
   SetShardsMax,
   SplitShard,
 } from "../proto/generated/kvstore.ts";
@@ -272,6 +273,8 @@ export class Catalogue {
         return this.#advanceSplit(change);
       case "setShardsMax":
         return this.#setShardsMax(change);
+      case "setReplicas":
+        return this.#setReplicas(change);
     }
   }
 
@@ -297,7 +300,7 @@ export class Catalogue {
     restore: Pick<Database, "shardsMax" | "restoreId" | "isRestoring"> = {},
   ): Result {
     const hosts = shards.map(({ hosts }) => hosts);
-    const { databasesMax, replicasMax, shardsMax } = this.#store.limits;
+    const { databasesMax, shardsMax } = this.#store.limits;
     if (!isName(name)) {
       return invalid(
         "Database name is invalid: use 1 to 64 of a-z 0-9 . _ - and start with a letter or a digit",
@@ -312,11 +315,8 @@ export class Catalogue {
         `Database ${name} can't have ${hosts.length} shards, only 1 to ${limit}`,
       );
     }
-    if (replicas < 1 || replicas > replicasMax) {
-      return invalid(
-        `Database ${name} can't have ${replicas} replicas, only 1 to ${replicasMax}`,
-      );
-    }
+    const wrongCount = this.#checkReplicaCount(name, replicas);
+    if (wrongCount !== null) return wrongCount;
     const layout = layoutOf(hosts.length, cuts);
     if (!areValidCuts(layout)) {
       return invalid(`The cuts of database ${name} don't fit its shards`);
@@ -341,6 +341,14 @@ export class Catalogue {
     const database = { name, groups, isSharded, replicas, quota, ...restore };
     this.#putDatabase(cuts.length > 0 ? { ...database, cuts } : database);
     return this.#changed();
+  }
+
+  #checkReplicaCount(name: string, replicas: number): ErrorResult | null {
+    const { replicasMax } = this.#store.limits;
+    if (replicas >= 1 && replicas <= replicasMax) return null;
+    return invalid(
+      `Database ${name} can't have ${replicas} replicas, only 1 to ${replicasMax}`,
+    );
   }
 
   /** Checks that the cluster may have this many more groups. */
@@ -488,6 +496,22 @@ export class Catalogue {
     if (error !== null) return error;
     if (isSameQuota(quota, database.quota)) return DONE;
     this.#putDatabase({ ...database, quota });
+    return this.#changed();
+  }
+
+  /** Only records the number. The balancer then adds or drops replicas, one at a time. */
+  #setReplicas({ name, replicas }: SetReplicas): Result {
+    const database = this.#databases.get(name);
+    if (database === undefined) return unknownDatabase(name);
+    if (name === DEFAULT) {
+      return invalid(
+        `The replicas of database ${DEFAULT} can't be set: every node has one. Add or remove nodes instead`,
+      );
+    }
+    const error = this.#checkReplicaCount(name, replicas);
+    if (error !== null) return error;
+    if (replicas === database.replicas) return DONE;
+    this.#putDatabase({ ...database, replicas });
     return this.#changed();
   }
 

@@ -1,5 +1,5 @@
 /**
- * The command `database`: creates, lists, splits, limits, empties and deletes databases.
+ * The command `database`: creates, lists, splits, changes, empties and deletes databases.
  *
  * @module
  */
@@ -9,6 +9,10 @@ import { DkvError } from "../../base/errors.ts";
 import { LIMITS, MIB } from "../../base/limits.ts";
 import { counted, escaped } from "../../base/text.ts";
 import { Admin } from "../../client/admin.ts";
+import {
+  replicasText,
+  replicaWarningsOf,
+} from "../../client/admin/replica_advice.ts";
 import type {
   Client,
   DatabaseInfo,
@@ -43,7 +47,7 @@ const FLAGS = {
     { max: LIMITS.shardsMax },
   ),
   replicas: number(
-    "create: number of nodes with a copy of the data; default 3",
+    "create, replicas: number of nodes with a copy; default 3",
     { min: 1, max: 99 },
   ),
   "max-bytes": number("create, quota: size limit of each shard; 0 for none"),
@@ -64,6 +68,7 @@ const ACTIONS: Actions<Action> = {
   "[list [NAME]]": list,
   "create NAME [--shards N] [--replicas N] [--max-bytes N] …": create,
   "split NAME [--shards N] [--shard N] [--shards-max N]": split,
+  "replicas NAME --replicas N": setReplicas,
   "quota NAME [--max-bytes N] …": async ({ databases }, name, cli) => {
     const changed = quotaOf(cli);
     if (Object.keys(changed).length === 0) {
@@ -112,6 +117,7 @@ export const database = command({
     "dkv put 17 '1 pear' --database orders",
     "dkv database create events --shards 1",
     "dkv database split events --shards 4",
+    "dkv database replicas orders --replicas 3",
     "dkv database",
     "dkv database clear orders --yes",
     "dkv database del orders --yes",
@@ -131,6 +137,18 @@ function create({ databases }: Client, name: string, cli: Cli) {
   const { shards, replicas } = cli.flags;
   const options = defined({ shards, replicas, quota: quotaOf(cli) });
   return databases.create(name, options);
+}
+
+/** Records the number of replicas. The cluster adds or drops the replicas afterwards. */
+async function setReplicas({ databases }: Client, name: string, cli: Cli) {
+  const { replicas } = cli.flags;
+  if (replicas === undefined) throw new UsageError("replicas needs --replicas");
+  // After the change, a failure of this call would look like a failure of the change.
+  const list = await databases.list();
+  await databases.setReplicas(name, replicas);
+  for (const warning of replicaWarningsOf({ name, replicas }, list)) {
+    note(`warning: ${warning}`);
+  }
 }
 
 /** Splits shards, or sets the limit for automatic splits. */
@@ -253,25 +271,28 @@ function drainingText(node: string, list: DatabaseList): string {
 
 function databaseTable(databases: readonly DatabaseInfo[]): string[] {
   const hasMessages = databases.some(({ messages }) => messages > 0);
-  const rows = databases.map((
-    { name, shards, quota, quotaBytes, keys, messages, history },
-  ) => [
-    name,
-    shardsText(shards),
-    shards.length === 0 ? "all" : nodesText(shards),
-    ifKnown(shards, keys),
-    ...hasMessages ? [ifKnown(shards, messages)] : [],
-    ...shards.length === 0 ? ["", sizeText(quotaBytes)] : [
-      `${sum(shards.map(({ loadPercent }) => loadPercent))} %`,
-      ifKnown(shards, sizeText(sum(shards.map(({ bytes }) => bytes)))),
-    ],
-    history ? historyText(history) : "",
-    String(shards.filter(({ isMoving }) => isMoving).length),
-    quotaText(quota),
-  ]);
+  const rows = databases.map((database) => {
+    const { name, shards, quota, quotaBytes, keys, messages, history } =
+      database;
+    return [
+      name,
+      shardsText(shards),
+      replicasText(database),
+      shards.length === 0 ? "all" : nodesText(shards),
+      ifKnown(shards, keys),
+      ...hasMessages ? [ifKnown(shards, messages)] : [],
+      ...shards.length === 0 ? ["", sizeText(quotaBytes)] : [
+        `${sum(shards.map(({ loadPercent }) => loadPercent))} %`,
+        ifKnown(shards, sizeText(sum(shards.map(({ bytes }) => bytes)))),
+      ],
+      history ? historyText(history) : "",
+      String(shards.filter(({ isMoving }) => isMoving).length),
+      quotaText(quota),
+    ];
+  });
   const counts = hasMessages ? "KEYS MESSAGES" : "KEYS";
   const headings =
-    `DATABASE SHARDS NODES ${counts} LOAD SIZE HISTORY MOVING QUOTA`;
+    `DATABASE SHARDS REPLICAS NODES ${counts} LOAD SIZE HISTORY MOVING QUOTA`;
   return table(headings.split(" "), rows);
 }
 

@@ -18,6 +18,7 @@ import {
   type Upgrade,
   upgradeOf,
 } from "../../client/admin/cluster_summary.ts";
+import { replicaHintsOf } from "../../client/admin/replica_advice.ts";
 import { isLimited } from "../../proto/formats/node_status.ts";
 import { command } from "../command.ts";
 import {
@@ -202,7 +203,12 @@ async function show(
   await out.line(statusTable(rows).join("\n"));
   const databases = await monitor.databases(rows).then(
     (list) =>
-      list && [...overviewOf(list), ...LEADER_WARNING.lines(list).map(yellow)],
+      list &&
+      [
+        ...overviewOf(list),
+        ...replicaHintsOf(list),
+        ...LEADER_WARNING.lines(list).map(yellow),
+      ],
     (error) => {
       if (!(error instanceof DkvError)) throw error;
       return [`Cannot list the databases: ${oneLine(error.message)}`];

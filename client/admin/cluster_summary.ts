@@ -198,7 +198,7 @@ function survivalOf(
   }
   if (weakestShard !== "" && spareReplicas === 0) {
     const lack = isReplicated
-      ? "was created with fewer than 3 replicas"
+      ? "has fewer than 3 replicas"
       : "has too few replicas";
     const text = `cannot lose another node: ${weakestShard} ${lack}${more}`;
     return { acceptsWrites, text, ...isReplicated && { mayStopNode: true } };

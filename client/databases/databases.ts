@@ -4,6 +4,7 @@
  * @module
  */
 
+import { DkvError, hasCode } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
@@ -46,7 +47,7 @@ export interface CreateDatabaseOptions extends CallOptions {
    * {@linkcode Databases.split}. Default: the database isn't sharded, and can never be split.
    */
   readonly shards?: number;
-  /** The number of nodes that have a copy of the data. Default: 3. */
+  /** The number of nodes that have a copy of the data. It can be changed later. Default: 3. */
   readonly replicas?: number;
   /** Default: no limits. */
   readonly quota?: Quota;
@@ -80,6 +81,11 @@ export interface DatabaseInfo {
   readonly isSharded: boolean;
   /** See {@linkcode Databases.placeLeaders}. */
   readonly leaderPlace?: string | undefined;
+  /**
+   * The number of replicas that each shard should have; a shard's `presentReplicas` says how many
+   * it has. Undefined for `default`, and from a node of dkv 0.3.0.
+   */
+  readonly replicas?: number | undefined;
   /** Limits of 0 don't apply. */
   readonly quota: Required<Quota>;
   /**
@@ -147,6 +153,12 @@ export interface DatabaseList {
   readonly drainingNodes: readonly string[];
   /** The names of the databases that `dkv restore` hasn't finished, if there are any. */
   readonly restoring?: readonly string[];
+  /**
+   * For a shard with 1, 2, … replicas: a zone whose loss would stop it, or "". The
+   * list ends at the number of nodes that aren't draining, or at five. Undefined from a node of dkv
+   * 0.3.0.
+   */
+  readonly fatalZones?: readonly string[];
 }
 
 const QUOTA_OPTIONS = {
@@ -207,7 +219,8 @@ export class Databases {
   /** The databases for which the user has a permission, and where their data is. */
   async list(options: CallOptions = {}): Promise<DatabaseList> {
     checkOptions(options, CALL_OPTIONS);
-    const { databases, drainingNodes, restoring } = await this.#endpoints
+    const { databases, drainingNodes, restoring, fatalZones } = await this
+      .#endpoints
       .call(DATABASES_LIST_DATABASES, {}, options);
     return {
       databases: databases.map(({ shards, ...database }) => ({
@@ -219,6 +232,7 @@ export class Databases {
       })),
       drainingNodes,
       ...restoring.length > 0 && { restoring },
+      ...fatalZones.length > 0 && { fatalZones },
     };
   }
 
@@ -301,6 +315,31 @@ export class Databases {
   }
 
   /**
+   * Changes how many nodes have a copy of each shard of a database: 1 to 5. Five replicas survive
+   * the loss of two nodes. Resolves when the cluster has recorded the number. The cluster then adds
+   * or drops one replica at a time, while programs use the database; {@linkcode Databases.list}
+   * shows the progress. With fewer nodes than `replicas`, each node gets a replica, and the others
+   * follow when nodes join.
+   *
+   * ```ts ignore
+   * await kv.databases.setReplicas("orders", 5);
+   * ```
+   *
+   * @throws {DkvError} DATABASE_NOT_FOUND; DATABASE_INVALID for `default`, which every node has, or
+   *   for more than 5 replicas; UPGRADE_REQUIRED until an upgrade from dkv 0.3.0 is finalized.
+   */
+  async setReplicas(
+    name: string,
+    replicas: number,
+    options: CallOptions = {},
+  ): Promise<void> {
+    checkArgument("replicas", { kind: "count", value: replicas });
+    await this.#change({ type: "setReplicas", name, replicas }, options).catch(
+      asUpgradeRequired,
+    );
+  }
+
+  /**
    * Deletes a database with all of its data.
    *
    * @throws {DkvError} DATABASE_NOT_FOUND
@@ -372,6 +411,16 @@ export class Databases {
     const method = DATABASES_CHANGE_DATABASES;
     await this.#endpoints.write(method, change, options);
   }
+}
+
+/** Rethrows an error. A node of dkv 0.3.0 calls a change that it doesn't know malformed. */
+function asUpgradeRequired(error: unknown): never {
+  if (!hasCode(error, "MALFORMED") || !error.noEffect) throw error;
+  throw new DkvError(
+    "UPGRADE_REQUIRED",
+    "The node is too old for this change. Upgrade all nodes, then run: dkv upgrade finalize",
+    { cause: error },
+  );
 }
 
 function quotaOf(quota: Quota): api.Quota {

@@ -17,11 +17,13 @@
 import type { HostId } from "../../store/catalogue.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import {
+  type BalancerNode,
   type ClusterState,
   type NodeLocation,
   PlannedCluster,
   type PlannedNode,
 } from "./planned_cluster.ts";
+import { groupsStoppedByZone } from "./zone_loss.ts";
 import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
 import { isJoint, membersOf } from "../../replicate/members.ts";
 import type { ConfigurationChange, MemberId } from "../../replicate/message.ts";
@@ -122,6 +124,28 @@ export function chooseNodes<T extends NodeLocation>(
     chosen.push(best);
   }
   return chosen;
+}
+
+/**
+ * For a group of 1 to `replicasMax` replicas: a zone whose loss would stop it, once
+ * the balancer has spread them; "" if there is none. The result is shorter if the cluster has too
+ * few nodes that aren't draining.
+ */
+export function fatalZonesOf(
+  nodes: readonly BalancerNode[],
+  replicasMax: number,
+): string[] {
+  const staying = nodes.filter(({ isDraining }) => !isDraining);
+  const chosen = chooseNodes(staying, { count: replicasMax, cost: () => 0 });
+  const voters = chosen.map(({ host }) => ({ host, counts: true }));
+  const zones = new Map(
+    staying.flatMap(({ host, zone }) => zone === null ? [] : [[host, zone]]),
+  );
+  return voters.map((_, at) => {
+    const group = { id: "planned", voterSets: [voters.slice(0, at + 1)] };
+    const losses = [...groupsStoppedByZone([group], zones)];
+    return losses.find(([, stopped]) => stopped !== null)?.[0] ?? "";
+  });
 }
 
 /**

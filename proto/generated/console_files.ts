@@ -72,6 +72,7 @@ import client_admin_clear_ts from "../../client/admin/clear.ts" with { type: "te
 import client_admin_cluster_ts from "../../client/admin/cluster.ts" with { type: "text" };
 import client_admin_cluster_summary_ts from "../../client/admin/cluster_summary.ts" with { type: "text" };
 import client_admin_queue_overview_ts from "../../client/admin/queue_overview.ts" with { type: "text" };
+import client_admin_replica_advice_ts from "../../client/admin/replica_advice.ts" with { type: "text" };
 import client_admin_response_stream_ts from "../../client/admin/response_stream.ts" with { type: "text" };
 import client_admin_revisions_ts from "../../client/admin/revisions.ts" with { type: "text" };
 import client_admin_single_node_ts from "../../client/admin/single_node.ts" with { type: "text" };
@@ -334,6 +335,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/admin/cluster.ts": client_admin_cluster_ts,
   "client/admin/cluster_summary.ts": client_admin_cluster_summary_ts,
   "client/admin/queue_overview.ts": client_admin_queue_overview_ts,
+  "client/admin/replica_advice.ts": client_admin_replica_advice_ts,
   "client/admin/response_stream.ts": client_admin_response_stream_ts,
   "client/admin/revisions.ts": client_admin_revisions_ts,
   "client/admin/single_node.ts": client_admin_single_node_ts,

@@ -1487,7 +1487,7 @@ export function writeChangeCatalogue(writer: pb.Writer, message: ChangeCatalogue
 }
 
 /** A change of the catalogue: databases, and the groups that hold their data. */
-export type CatalogueChange = { readonly type: "createDatabase" } & NewDatabase | { readonly type: "deleteDatabase" } & DatabaseName | { readonly type: "setQuota" } & imported.SetQuota | { readonly type: "drainNode" } & imported.DrainNode | { readonly type: "placeGroup" } & PlaceGroup | { readonly type: "settleGroup" } & SettleGroup | { readonly type: "setAlarm" } & SetAlarm | { readonly type: "placeLeaders" } & imported.PlaceLeaders | { readonly type: "beginSplit" } & imported.SplitShard | { readonly type: "advanceSplit" } & SplitStep | { readonly type: "setShardsMax" } & imported.SetShardsMax;
+export type CatalogueChange = { readonly type: "createDatabase" } & NewDatabase | { readonly type: "deleteDatabase" } & DatabaseName | { readonly type: "setQuota" } & imported.SetQuota | { readonly type: "drainNode" } & imported.DrainNode | { readonly type: "placeGroup" } & PlaceGroup | { readonly type: "settleGroup" } & SettleGroup | { readonly type: "setAlarm" } & SetAlarm | { readonly type: "placeLeaders" } & imported.PlaceLeaders | { readonly type: "beginSplit" } & imported.SplitShard | { readonly type: "advanceSplit" } & SplitStep | { readonly type: "setShardsMax" } & imported.SetShardsMax | { readonly type: "setReplicas" } & imported.SetReplicas;
 
 export function readCatalogueChange(reader: pb.Reader): CatalogueChange {
   let $change: pb.Mutable<CatalogueChange> | null = null;
@@ -1537,7 +1537,11 @@ export function readCatalogueChange(reader: pb.Reader): CatalogueChange {
         $change = reader.member(imported_readSetShardsMaxInOneof, "setShardsMax");
         break;
       }
-      default: reader.skipUnknown(tag, 11);
+      case 98: {
+        $change = reader.member(imported_readSetReplicasInOneof, "setReplicas");
+        break;
+      }
+      default: reader.skipUnknown(tag, 12);
     }
   }
   if ($change === null) throw reader.malformed("CatalogueChange is empty, or has an unknown change");
@@ -1609,6 +1613,12 @@ export function writeCatalogueChange(writer: pb.Writer, message: CatalogueChange
     case "setShardsMax": {
       const opened = writer.open(11);
       imported.writeSetShardsMax(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setReplicas": {
+      const opened = writer.open(12);
+      imported.writeSetReplicas(writer, message);
       writer.close(opened);
       break;
     }
@@ -5686,6 +5696,25 @@ function imported_readSetShardsMaxInOneof<Tag extends string>(reader: pb.Reader,
     }
   }
   return { type, name: $name, shardsMax: $shardsMax };
+}
+
+function imported_readSetReplicasInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: imported.SetReplicas["name"] = "";
+  let $replicas: imported.SetReplicas["replicas"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $replicas = reader.int64("replicas");
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { type, name: $name, replicas: $replicas };
 }
 
 function readRestoreBeginInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -7900,6 +7900,11 @@ export interface ListDatabasesResponse {
   readonly drainingNodes: readonly (string)[];
   /** The databases of unfinished restores. Except for `default`, they aren't in `databases`. */
   readonly restoring: readonly (string)[];
+  /**
+   * For a shard with 1, 2, … replicas: a zone whose loss would stop it, or an empty text. The list
+   * ends at the number of nodes that aren't draining, or at the limit of replicas.
+   */
+  readonly fatalZones: readonly (string)[];
 }
 
 export function writeListDatabasesResponse(writer: pb.Writer, message: ListDatabasesResponse): void {
@@ -7918,6 +7923,9 @@ export function writeListDatabasesResponse(writer: pb.Writer, message: ListDatab
   }
   for (const element of message.restoring) {
     writer.string(10, element);
+  }
+  for (const element of message.fatalZones) {
+    writer.string(11, element);
   }
 }
 
@@ -7938,6 +7946,8 @@ export interface Database {
   readonly shards: readonly (Shard)[];
   /** The node or zone where its leaders should be. Absent: anywhere. */
   readonly leaderPlace?: string | undefined;
+  /** The number of replicas that each shard should have. Absent for `default`. */
+  readonly replicas?: number | undefined;
   /**
    * The number of keys in all shards, without the bookkeeping of queues and locks. It may be two
    * seconds old, and is 0 unless the user may read all keys.
@@ -7993,6 +8003,9 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
   }
   if (message.leaderPlace !== undefined) {
     writer.string(5, message.leaderPlace);
+  }
+  if (message.replicas !== undefined) {
+    writer.int64(6, message.replicas);
   }
   if (message.keys !== 0) {
     writer.int64(11, message.keys);
@@ -8054,6 +8067,8 @@ export interface Shard {
   readonly bytes: number;
   /** Nodes that keep their replica until the move is complete. */
   readonly leaving: readonly (string)[];
+  /** The number of replicas that are available and have been copied completely. */
+  readonly presentReplicas?: number | undefined;
   /** Nodes whose replica is down, lost, damaged or still opening. */
   readonly unavailable: readonly (string)[];
   /** Too few replicas are available to read and write. */
@@ -8093,6 +8108,9 @@ export function writeShard(writer: pb.Writer, message: Shard): void {
   }
   for (const element of message.leaving) {
     writer.string(7, element);
+  }
+  if (message.presentReplicas !== undefined) {
+    writer.int64(8, message.presentReplicas);
   }
   for (const element of message.unavailable) {
     writer.string(12, element);
@@ -8220,7 +8238,7 @@ export function writeOldestHold(writer: pb.Writer, message: OldestHold): void {
 }
 
 /** Exactly one field is set. */
-export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders | { readonly type: "split" } & SplitShard | { readonly type: "setShardsMax" } & SetShardsMax;
+export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders | { readonly type: "split" } & SplitShard | { readonly type: "setShardsMax" } & SetShardsMax | { readonly type: "setReplicas" } & SetReplicas;
 
 export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRequest {
   let $change: pb.Mutable<ChangeDatabasesRequest> | null = null;
@@ -8254,7 +8272,11 @@ export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRe
         $change = reader.member(readSetShardsMaxInOneof, "setShardsMax");
         break;
       }
-      default: reader.skipUnknown(tag, 7);
+      case 66: {
+        $change = reader.member(readSetReplicasInOneof, "setReplicas");
+        break;
+      }
+      default: reader.skipUnknown(tag, 8);
     }
   }
   if ($change === null) throw reader.malformed("ChangeDatabasesRequest is empty, or has an unknown change");
@@ -8356,6 +8378,26 @@ export function writeSplitShard(writer: pb.Writer, message: SplitShard): void {
   }
   if (message.cut !== 0) {
     writer.int64(2, message.cut);
+  }
+}
+
+/**
+ * Changes how many nodes should have a copy of a database. The cluster then adds or drops replicas
+ * in the background. Fails with UPGRADE_REQUIRED below cluster version 14.
+ */
+export interface SetReplicas {
+  /** The name of a database other than `default`. */
+  readonly name: string;
+  /** The number of nodes with a copy of each shard: 1 to 5. */
+  readonly replicas: number;
+}
+
+export function writeSetReplicas(writer: pb.Writer, message: SetReplicas): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.replicas !== 0) {
+    writer.int64(2, message.replicas);
   }
 }
 
@@ -11593,4 +11635,23 @@ function readSetShardsMaxInOneof<Tag extends string>(reader: pb.Reader, type: Ta
     }
   }
   return { type, name: $name, shardsMax: $shardsMax };
+}
+
+function readSetReplicasInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: SetReplicas["name"] = "";
+  let $replicas: SetReplicas["replicas"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $replicas = reader.int64("replicas");
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { type, name: $name, replicas: $replicas };
 }

@@ -6759,6 +6759,11 @@ export interface ListDatabasesResponse {
   readonly drainingNodes: readonly (string)[];
   /** The databases of unfinished restores. Except for `default`, they aren't in `databases`. */
   readonly restoring: readonly (string)[];
+  /**
+   * For a shard with 1, 2, … replicas: a zone whose loss would stop it, or an empty text. The list
+   * ends at the number of nodes that aren't draining, or at the limit of replicas.
+   */
+  readonly fatalZones: readonly (string)[];
 }
 
 export function readListDatabasesResponse(reader: pb.Reader): ListDatabasesResponse {
@@ -6766,6 +6771,7 @@ export function readListDatabasesResponse(reader: pb.Reader): ListDatabasesRespo
   const $databases: ListDatabasesResponse["databases"][number][] = [];
   const $drainingNodes: ListDatabasesResponse["drainingNodes"][number][] = [];
   const $restoring: ListDatabasesResponse["restoring"][number][] = [];
+  const $fatalZones: ListDatabasesResponse["fatalZones"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6787,10 +6793,15 @@ export function readListDatabasesResponse(reader: pb.Reader): ListDatabasesRespo
         $restoring.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 10]);
+      case 90: {
+        reader.countElement($fatalZones);
+        $fatalZones.push(reader.string());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 10, 11]);
     }
   }
-  return { header: $header, databases: $databases, drainingNodes: $drainingNodes, restoring: $restoring };
+  return { header: $header, databases: $databases, drainingNodes: $drainingNodes, restoring: $restoring, fatalZones: $fatalZones };
 }
 
 export interface Database {
@@ -6810,6 +6821,8 @@ export interface Database {
   readonly shards: readonly (Shard)[];
   /** The node or zone where its leaders should be. Absent: anywhere. */
   readonly leaderPlace?: string | undefined;
+  /** The number of replicas that each shard should have. Absent for `default`. */
+  readonly replicas?: number | undefined;
   /**
    * The number of keys in all shards, without the bookkeeping of queues and locks. It may be two
    * seconds old, and is 0 unless the user may read all keys.
@@ -6852,6 +6865,7 @@ export function readDatabase(reader: pb.Reader): Database {
   let $quota: Database["quota"] | null = null;
   const $shards: Database["shards"][number][] = [];
   let $leaderPlace: Database["leaderPlace"];
+  let $replicas: Database["replicas"];
   let $keys: Database["keys"] = 0;
   let $messages: Database["messages"] = 0;
   let $indexes: Database["indexes"];
@@ -6883,6 +6897,10 @@ export function readDatabase(reader: pb.Reader): Database {
       }
       case 42: {
         $leaderPlace = reader.string();
+        break;
+      }
+      case 48: {
+        $replicas = reader.int64();
         break;
       }
       case 88: {
@@ -6935,11 +6953,11 @@ export function readDatabase(reader: pb.Reader): Database {
         $history = reader.message(readHistoryExtent);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23, 24, 25, 30]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 11, 12, 13, 20, 21, 22, 23, 24, 25, 30]);
     }
   }
   $quota ??= reader.absent(readQuota);
-  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes, cuts: $cuts, splittingShard: $splittingShard, splitError: $splitError, shardsMax: $shardsMax, quotaKeys: $quotaKeys, quotaBytes: $quotaBytes, history: $history };
+  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, replicas: $replicas, keys: $keys, messages: $messages, indexes: $indexes, cuts: $cuts, splittingShard: $splittingShard, splitError: $splitError, shardsMax: $shardsMax, quotaKeys: $quotaKeys, quotaBytes: $quotaBytes, history: $history };
 }
 
 /** A shard of a database, or all of a database that isn't sharded. */
@@ -6958,6 +6976,8 @@ export interface Shard {
   readonly bytes: number;
   /** Nodes that keep their replica until the move is complete. */
   readonly leaving: readonly (string)[];
+  /** The number of replicas that are available and have been copied completely. */
+  readonly presentReplicas?: number | undefined;
   /** Nodes whose replica is down, lost, damaged or still opening. */
   readonly unavailable: readonly (string)[];
   /** Too few replicas are available to read and write. */
@@ -6984,6 +7004,7 @@ export function readShard(reader: pb.Reader): Shard {
   let $loadPercent: Shard["loadPercent"] = 0;
   let $bytes: Shard["bytes"] = 0;
   const $leaving: Shard["leaving"][number][] = [];
+  let $presentReplicas: Shard["presentReplicas"];
   const $unavailable: Shard["unavailable"][number][] = [];
   let $lacksMajority: Shard["lacksMajority"] = false;
   let $splitAdvice: Shard["splitAdvice"];
@@ -7021,6 +7042,10 @@ export function readShard(reader: pb.Reader): Shard {
         $leaving.push(reader.string());
         break;
       }
+      case 64: {
+        $presentReplicas = reader.int64();
+        break;
+      }
       case 98: {
         reader.countElement($unavailable);
         $unavailable.push(reader.string());
@@ -7042,10 +7067,10 @@ export function readShard(reader: pb.Reader): Shard {
         $quotaKeys = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 12, 13, 20, 21, 22]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 12, 13, 20, 21, 22]);
     }
   }
-  return { group: $group, replicas: $replicas, isMoving: $isMoving, leader: $leader, loadPercent: $loadPercent, bytes: $bytes, leaving: $leaving, unavailable: $unavailable, lacksMajority: $lacksMajority, splitAdvice: $splitAdvice, hotShardKey: $hotShardKey, quotaKeys: $quotaKeys };
+  return { group: $group, replicas: $replicas, isMoving: $isMoving, leader: $leader, loadPercent: $loadPercent, bytes: $bytes, leaving: $leaving, presentReplicas: $presentReplicas, unavailable: $unavailable, lacksMajority: $lacksMajority, splitAdvice: $splitAdvice, hotShardKey: $hotShardKey, quotaKeys: $quotaKeys };
 }
 
 /** The limits of a database. In each field, 0 means unlimited. */
@@ -7183,7 +7208,7 @@ export function readOldestHold(reader: pb.Reader): OldestHold {
 }
 
 /** Exactly one field is set. */
-export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders | { readonly type: "split" } & SplitShard | { readonly type: "setShardsMax" } & SetShardsMax;
+export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders | { readonly type: "split" } & SplitShard | { readonly type: "setShardsMax" } & SetShardsMax | { readonly type: "setReplicas" } & SetReplicas;
 
 export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDatabasesRequest): void {
   switch (message?.type) {
@@ -7224,6 +7249,12 @@ export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDa
     case "setShardsMax": {
       const opened = writer.open(7);
       writeSetShardsMax(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setReplicas": {
+      const opened = writer.open(8);
+      writeSetReplicas(writer, message);
       writer.close(opened);
       break;
     }
@@ -7348,6 +7379,26 @@ export function writeSplitShard(writer: pb.Writer, message: SplitShard): void {
   }
   if (message.cut !== 0) {
     writer.int64(2, message.cut);
+  }
+}
+
+/**
+ * Changes how many nodes should have a copy of a database. The cluster then adds or drops replicas
+ * in the background. Fails with UPGRADE_REQUIRED below cluster version 14.
+ */
+export interface SetReplicas {
+  /** The name of a database other than `default`. */
+  readonly name: string;
+  /** The number of nodes with a copy of each shard: 1 to 5. */
+  readonly replicas: number;
+}
+
+export function writeSetReplicas(writer: pb.Writer, message: SetReplicas): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.replicas !== 0) {
+    writer.int64(2, message.replicas);
   }
 }
 

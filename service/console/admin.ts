@@ -16,6 +16,7 @@ import type {
   MemberCondition,
   NodeRow,
 } from "../../client/admin/cluster_summary.ts";
+import { replicasText } from "../../client/admin/replica_advice.ts";
 import { type Permission, type UserList, Users } from "../../client/users.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
 import { BUILT_IN_ROLES } from "../../proto/formats/roles.ts";
@@ -207,7 +208,7 @@ function databaseTable(databases: readonly DatabaseInfo[]): VNode {
         database.splittingShard !== undefined && [badge("splitting"), " "],
         Math.max(1, shards.length),
       ],
-      shards[0]?.nodes.length ?? "all nodes",
+      shards.length === 0 ? "all nodes" : replicasText(database),
       formatCount(database.keys),
       formatCount(database.messages),
       shards.length > 0 ? size : "–",

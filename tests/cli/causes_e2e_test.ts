@@ -37,7 +37,7 @@ clusterTest(
     await kv.databases.create("cache", { shards: 3, replicas: 1 });
     const waited = await runOn(cluster, "status", "--wait", "30s");
     assertEquals(waited.code, 0, waited.out);
-    assertMatch(waited.out, /cache#\d was created with fewer than 3 replicas/);
+    assertMatch(waited.out, /cache#\d has fewer than 3 replicas/);
     await cluster.kill("node3");
     await prints("database", /^cache: no majority for 1 of 3 shards.* node3$/m);
     await prints("database list cache", /^\d +none +node3 .*no majority/m);

@@ -157,18 +157,21 @@ async function databases(dkv: CommandLine): Promise<void> {
   assertMatch(shards, /^SHARD +LEADER +NODES +LOAD +SIZE +STATE\n/);
   assertMatch(shards, /^2 +node1 +node1 +\d+ % +[\d.]+ (?:ki)?B$/m);
   const events =
-    /^events +3 +node1 +0 +\d+ % +[\d.]+ (?:ki)?B +\d+ s, 0 B +0$/m;
+    /^events +3 +1 of 1 +node1 +0 +\d+ % +[\d.]+ (?:ki)?B +\d+ s, 0 B +0$/m;
   await dkv.prints("status", events);
   const all = await dkv.prints("database", events);
   assertMatch(
     all,
-    /^DATABASE +SHARDS +NODES +KEYS +LOAD +SIZE +HISTORY +MOVING +QUOTA\n/,
+    /^DATABASE +SHARDS +REPLICAS +NODES +KEYS +LOAD +SIZE +HISTORY +MOVING +QUOTA\n/,
   );
   assertMatch(
     all,
-    /^default +1 +all +\d+ +[\d.]+ kiB +\d+ (s|min), [\d.]+ \w+ +0$/m,
+    /^default +1 +all +all +\d+ +[\d.]+ kiB +\d+ (s|min), [\d.]+ \w+ +0$/m,
   );
-  assertMatch(all, /^orders +1 +node1 +1 +\d+ % .*B +0 +2 kiB, 5 keys$/m);
+  assertMatch(
+    all,
+    /^orders +1 +1 of 3 +node1 +1 +\d+ % .*B +0 +2 kiB, 5 keys$/m,
+  );
   assertMatch(all, /^node1 is draining: .* left: 4, none of them moving yet$/m);
   assertEquals((await dkv.json("database list"))[0].databases.length, 3);
   await dkv.prints("user list", await dkv.prints("user"));

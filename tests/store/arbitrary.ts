@@ -234,6 +234,11 @@ export function catalogueChanges(some: {
     fc.record({ type: fc.constant("deleteDatabase" as const), name }),
     fc.record({ type: fc.constant("setQuota" as const), name, quota }),
     fc.record({
+      type: fc.constant("setReplicas" as const),
+      name,
+      replicas: fc.integer({ min: -1, max: 6 }),
+    }),
+    fc.record({
       type: fc.constant("placeGroup" as const),
       group,
       hosts,

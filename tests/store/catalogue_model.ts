@@ -198,7 +198,17 @@ export class CatalogueModel {
         return this.#advanceSplit(change);
       case "setShardsMax":
         return this.#setShardsMax(change);
+      case "setReplicas":
+        return this.#setReplicas(change);
     }
+  }
+
+  #setReplicas({ name, replicas }: CatalogueChange & { type: "setReplicas" }) {
+    if (!this.#databases.has(name)) return "DATABASE_NOT_FOUND";
+    const isPossible = replicas > 0 && replicas <= this.#limits.replicasMax;
+    if (name === "default" || !isPossible) return "DATABASE_INVALID";
+    this.#update(name, { replicas });
+    return null;
   }
 
   #setShardsMax(change: CatalogueChange & { type: "setShardsMax" }) {

@@ -258,7 +258,7 @@ Deno.test("catalogue: behaves like the model, also after it is loaded from disk"
 Deno.test("catalogue: splits behave like the model, between moves and deletions", () => {
   const hosts = ["n1", "n2", "n3"];
   const kinds = [
-    ...["create", "delete", "limit", "move", "settle", "settle"],
+    ...["create", "delete", "limit", "replicas", "move", "settle", "settle"],
     ...["begin", "begin", "begin", "ready", "ready", "ready", "ready", "ready"],
     ...["abort", "decide", "decide", "commit", "commit", "finish", "finish"],
   ] as const;
@@ -288,6 +288,8 @@ Deno.test("catalogue: splits behave like the model, between moves and deletions"
         return { type: "deleteDatabase", name };
       case "limit":
         return { type: "setShardsMax", name, shardsMax: number };
+      case "replicas":
+        return { type: "setReplicas", name, replicas: number };
       case "move":
         return place(group, ["n1", "n2", number < 7 ? "n3" : "n4"], 999);
       case "settle":

@@ -66,7 +66,7 @@ clusterTest(
     const zone = THREE_ZONES.zones[cluster.ids.indexOf(node)];
     await statusWith(
       cluster,
-      "cannot lose another node: orders was created with fewer than 3 replicas; " +
+      "cannot lose another node: orders has fewer than 3 replicas; " +
         `the loss of zone ${zone} would stop orders`,
     );
     assertEquals(

@@ -71,7 +71,8 @@ const EXEMPT: Record<string, Record<string, string>> = {
   "changes the cluster or its users": {
     ClusterAdmin:
       "transferLeadership addMember replaceMember removeMember finalizeUpgrade",
-    Databases: "create split setShardsMax delete setQuota placeLeaders drain",
+    Databases:
+      "create split setShardsMax setReplicas delete setQuota placeLeaders drain",
     Users:
       "add addTokenUser setPassword delete grantRole revokeRole addRole deleteRole " +
       "grantPermission revokePermission enableAuth disableAuth",

@@ -574,6 +574,7 @@ function database({ exists }: { exists: boolean }) {
           own.splittingShard,
           own.quota,
           own.shardsMax,
+          own.replicas,
           own.leaderPlace,
         ],
       ];
@@ -594,6 +595,7 @@ const DATABASES = [
   ...scenarios(database({ exists: true }), {
     "Databases.split": (all, { name }) => all.split(name, { shards: 3 }),
     "Databases.setShardsMax": (all, { name }) => all.setShardsMax(name, 7),
+    "Databases.setReplicas": (all, { name }) => all.setReplicas(name, 5),
     "Databases.setQuota": (all, { name }) => all.setQuota(name, { keys: 7 }),
     "Databases.placeLeaders": (all, { name }) =>
       all.placeLeaders(name, "node1"),
