@@ -164,11 +164,12 @@ async function drain(context: Context, [nodeId]: ActionWords) {
   const isDrained = !cli.flags.undo;
   if (!isDrained) await find(monitor, nodeId);
   await client.databases.drain(nodeId, isDrained);
-  const stuck = isDrained && await awaitDrain(context, nodeId);
-  if (stuck) {
+  const stuck = isDrained ? await awaitDrain(context, nodeId) : [];
+  if (stuck.length > 0) {
+    const names = databasesText(stuck);
     const undo = typed("member", `drain ${nodeId} --undo`);
     throw new CommandError(
-      `${nodeId} is draining, but keeps its replicas of ${stuck}: too few other nodes are running. ` +
+      `${nodeId} is draining, but keeps its replicas of ${names}: too few other nodes are running. ` +
         `Start or add one, or run: ${undo}`,
     );
   }
@@ -178,15 +179,18 @@ async function drain(context: Context, [nodeId]: ActionWords) {
 
 /**
  * Removes a node. A running node is drained first, so that a database loses a replica only if no
- * other node can take it.
+ * other node can take it. `successor` is the id of the node that replaces it, if there is one.
  */
-async function remove(context: Context, [nodeId]: ActionWords) {
+async function remove(context: Context, [nodeId, successor]: ActionWords) {
   const { cli, client, client: { databases }, monitor } = context;
   const { isRunning, isStarted } = await find(monitor, nodeId);
   const drains = isRunning && isStarted;
   const wasDraining = (await databases.list()).drainingNodes.includes(nodeId);
   if (drains) await databases.drain(nodeId);
-  const stuck = drains && await awaitDrain(context, nodeId);
+  const stuck = drains ? await awaitDrain(context, nodeId) : [];
+  // A shard that wants more replicas than there are nodes gives the successor a replica of its own
+  // instead of moving one. Such a shard has as many replicas afterwards as it had before.
+  const reduced = stuck.filter(({ nodes }) => !nodes.includes(successor));
   try {
     await new Admin(client).removeMember(nodeId);
   } catch (error) {
@@ -194,9 +198,10 @@ async function remove(context: Context, [nodeId]: ActionWords) {
     if (isUndone && !wasDraining) await databases.drain(nodeId, false);
     throw error;
   }
-  if (stuck) {
+  if (reduced.length > 0) {
+    const names = databasesText(reduced);
     note(
-      `warning: no other node could take its replicas of ${stuck}. Add a node`,
+      `warning: no other node could take its replicas of ${names}. Add a node`,
     );
   }
   await cli.printNow({ nodeId, isRemoved: true }, `${nodeId} was removed`);
@@ -227,15 +232,15 @@ async function replace(context: Context, [old, id, address]: ActionWords) {
     const { problem, reason } = await find(context.monitor, id);
     return problem === "" ? null : reason ?? `${id} is ${problem}`;
   });
-  await remove(context, [old, "", ""]);
+  await remove(context, [old, id, ""]);
 }
 
 /**
- * Waits until all replicas that can move have left a node. Returns the names of the databases whose
- * replicas can't move, separated by commas; empty if there are none.
+ * Waits until all replicas that can move have left a node. Returns the shards whose replicas can't
+ * move.
  */
-async function awaitDrain(context: Context, nodeId: string): Promise<string> {
-  let stuck = "";
+async function awaitDrain(context: Context, nodeId: string) {
+  let left: ReturnType<typeof shardsOn> = [];
   await waitWhile(context, async () => {
     const list = await context.client.databases.list();
     // The list omits the replicas of a database that is being restored, so this node may still have
@@ -245,18 +250,22 @@ async function awaitDrain(context: Context, nodeId: string): Promise<string> {
     const targets = (await membersIn(context.monitor)).filter((member) =>
       member.isRunning && !list.drainingNodes.includes(member.nodeId)
     );
-    const left = shardsOn(nodeId, list);
+    left = shardsOn(nodeId, list);
     const canMove = left.some(({ nodes, isMoving, lacksMajority }) =>
       !lacksMajority &&
       (isMoving || targets.some((member) => !nodes.includes(member.nodeId)))
     );
-    stuck = [...new Set(left.map(({ database }) => database))].join(", ");
     if (!canMove) return null;
     const problems = targets.filter(({ problem }) => problem !== "")
       .map((member) => `; ${member.nodeId} is ${member.problem}`);
     return `replicas left on ${nodeId}: ${left.length}${problems.join("")}`;
   });
-  return stuck;
+  return left;
+}
+
+/** The names of the databases of some shards, separated by commas. */
+function databasesText(shards: readonly { database: string }[]): string {
+  return [...new Set(shards.map(({ database }) => database))].join(", ");
 }
 
 /** Polls until `reason` returns null, and prints each new reason. */
