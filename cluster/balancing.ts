@@ -14,6 +14,7 @@
  * @module
  */
 
+import type { Settings } from "../base/config.ts";
 import { parseHostPort } from "../base/host_port.ts";
 import type { Logger } from "../base/log.ts";
 import { isInvited, nodeOfMember } from "./peer/identity.ts";
@@ -27,6 +28,7 @@ import {
   isMoving,
 } from "../store/catalogue.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
+import { Downtimes } from "./downtimes.ts";
 import { loadsOf, trafficOf } from "./placement/load.ts";
 import { hostsAt } from "./placement/placement.ts";
 import {
@@ -74,6 +76,8 @@ export interface BalancingGroup {
   /** This node's member id. */
   readonly member: MemberId;
   readonly isLeader: boolean;
+  /** Null if this node knows no leader. */
+  readonly leader: MemberId | null;
   readonly ticks: number;
   readonly logTimeMs: number;
   readonly appliedConfiguration: Configuration;
@@ -97,7 +101,7 @@ export interface BalancingOptions {
   readonly addresses: NodePlaces;
   /** The `host:port` of this node. */
   readonly ownAddress: string;
-  readonly settings: SplitSettings;
+  readonly settings: SplitSettings & Pick<Settings, "tickMs">;
   readonly logger: Pick<Logger, "info" | "warn">;
   /** Overrides the balancer's times, for tests. */
   readonly balancer?: Partial<BalancerOptions> | undefined;
@@ -129,8 +133,7 @@ export class Balancing {
   readonly #fullDisks = new Set<HostId>();
   /** The nodes without room for another replica, which include the nodes with full disks. */
   readonly #withoutHeadroom = new Set<HostId>();
-  /** The members that are down, each with the log time at which this leader first noticed that. */
-  #downSinceMs = new Map<HostId, number>();
+  readonly #downtimes = new Downtimes();
 
   constructor(options: BalancingOptions) {
     this.#options = options;
@@ -139,18 +142,16 @@ export class Balancing {
 
   /** Call on every tick. */
   tick(): void {
-    this.#ticks++;
+    if (++this.#ticks % DECIDE_TICKS === 0) this.#noteDown();
     if (!this.#main.isLeader) {
       this.#balancer = null;
       this.#splits = null;
       this.#advisor = null;
       this.#refusalsLoggedMs = null;
-      this.#downSinceMs.clear();
       this.#reports.clear();
       this.#heardTicks.clear();
       return;
     }
-    this.#noteDown();
     this.#splits ??= new SplitCoordinator(this.#main, {
       isUp: (host) => this.#options.addresses.isUp(host),
       bytesOf: (group) => this.#reports.get(group)?.bytes ?? 0,
@@ -172,7 +173,7 @@ export class Balancing {
   get #isDecisionDue(): boolean {
     const { catalogue, logTimeMs } = this.#main;
     const { unevenMs } = { ...BALANCER_DEFAULTS, ...this.#options.balancer };
-    return this.#hasNewLoads || this.#downSinceMs.size > 0 ||
+    return this.#hasNewLoads || this.#downtimes.hasAny ||
       catalogue.epoch !== this.#decided.epoch ||
       logTimeMs - this.#decided.timeMs >= unevenMs;
   }
@@ -243,16 +244,12 @@ export class Balancing {
   }
 
   #noteDown(): void {
-    const down = this.#locations.filter(({ host }) =>
-      !this.#options.addresses.isUp(host)
-    );
-    this.#downSinceMs = new Map(
-      down.map(({ host }) => [host, this.#downSince(host)]),
-    );
-  }
-
-  #downSince(host: HostId): number {
-    return this.#downSinceMs.get(host) ?? this.#main.logTimeMs;
+    const { addresses, settings } = this.#options;
+    const { appliedConfiguration, leader } = this.#main;
+    const down = futureMembersOf(appliedConfiguration)
+      .filter((host) => !isInvited(host) && !addresses.isUp(host));
+    const witnessedMs = leader === null ? 0 : DECIDE_TICKS * settings.tickMs;
+    this.#downtimes.note(down, witnessedMs);
   }
 
   /** The machine and the zone of every member of `default`, including the members that are down. */
@@ -282,7 +279,7 @@ export class Balancing {
         ...place,
         downSinceMs: this.#options.addresses.isUp(host)
           ? null
-          : this.#downSince(host),
+          : timeMs - this.#downtimes.of(host),
         isDraining: catalogue.isDraining(nodeOfMember(host)),
         isDiskFull: this.#withoutHeadroom.has(host),
       })),

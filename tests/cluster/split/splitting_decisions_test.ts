@@ -25,6 +25,7 @@ class Leader {
   readonly catalogue = new Catalogue(this.#store);
   readonly member = "n1";
   readonly isLeader = true;
+  readonly leader = "n1";
   readonly appliedConfiguration = {
     voters: HOSTS,
     votersOutgoing: [],
@@ -47,6 +48,7 @@ class Leader {
     ownAddress: "n1:50051",
     logger: new Logger({ node: "n1", sink: (line) => this.log.push(line) }),
     settings: {
+      tickMs: TICK_MS,
       historyMs: HISTORY_MS,
       largeShardBytes: SETTINGS.largeShardBytes.default,
       busyShardPercent: SETTINGS.busyShardPercent.default,
