@@ -97,6 +97,7 @@ import {
 } from "./gate.ts";
 import { awaitSplitCounts, type GroupFacts } from "./split_counts.ts";
 
+const READ_BACKUP = "read a backup";
 const LIST = { type: "look" } as const;
 const CHANGE_USERS = {
   type: "administer",
@@ -309,16 +310,21 @@ export class AdminService {
     this.#options.verify();
   }
 
-  /** Throws unless the caller may read a backup. Works without a majority. */
-  authorizeBackup(
-    options: CallOptions,
-    { isAudited }: { isAudited: boolean },
-  ): Promise<void> {
-    const check = () =>
-      this.admit({ type: "backUp" }, { ...options, allowStale: true });
-    return isAudited
-      ? this.#options.audit.run("read a backup", options, check)
-      : check();
+  /**
+   * Throws unless the caller may read a backup, and writes a refusal to the audit log. Works
+   * without a majority.
+   */
+  authorizeBackup(options: CallOptions): Promise<void> {
+    return this.#options.audit.check(
+      READ_BACKUP,
+      options,
+      () => this.admit({ type: "backUp" }, { ...options, allowStale: true }),
+    );
+  }
+
+  /** Writes to the audit log that the caller gets the bytes of a backup. */
+  auditBackup(options: CallOptions): void {
+    this.#options.audit.done(READ_BACKUP, options);
   }
 
   /**

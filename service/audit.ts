@@ -61,6 +61,8 @@ export interface AuditEvent extends RequesterNames {
   readonly revision?: number | undefined;
 }
 
+type Administrator = Requester & Pick<AuditEvent, "database">;
+
 export class Audit {
   readonly #log: AuditLog;
   readonly #clock: Pick<Clock, "nowMs">;
@@ -76,23 +78,32 @@ export class Audit {
   /** Runs an action of an administrator, and logs its outcome. */
   async run<T>(
     action: string,
-    requester: Requester & Pick<AuditEvent, "database">,
+    requester: Administrator,
     run: () => Promise<T>,
   ): Promise<T> {
-    const event = {
-      kind: "administer",
-      action,
-      database: requester.database,
-      ...namesOf(requester),
-    } as const;
+    const result = await this.check(action, requester, run);
+    this.done(action, requester);
+    return result;
+  }
+
+  /** Runs a step of an administrator's action, and logs only a failure. */
+  async check<T>(
+    action: string,
+    requester: Administrator,
+    run: () => Promise<T>,
+  ): Promise<T> {
     try {
-      const result = await run();
-      this.#write({ ...event, result: "done" });
-      return result;
+      return await run();
     } catch (error) {
-      this.record({ ...event, result: resultOfError(error) });
+      const result = resultOfError(error);
+      this.record({ ...eventOf(action, requester), result });
       throw error;
     }
+  }
+
+  /** Logs that an action of an administrator has succeeded. */
+  done(action: string, requester: Administrator): void {
+    this.#write({ ...eventOf(action, requester), result: "done" });
   }
 
   /** Logs an event, or only counts it if there are too many. */
@@ -128,6 +139,14 @@ export class Audit {
     const text = action.replaceAll("=", "\\x3d");
     this.#log(`audit: ${text}`, { user, from, via, database, result, ...size });
   }
+}
+
+function eventOf(
+  action: string,
+  requester: Administrator,
+): Omit<AuditEvent, "result"> {
+  const { database } = requester;
+  return { kind: "administer", action, database, ...namesOf(requester) };
 }
 
 /** Events with the same name share a limit. */

@@ -140,28 +140,35 @@ export class BackupService {
     call: BackupCall,
   ): AsyncGenerator<Uint8Array> {
     const job = { ...request, ...call, cursors: new Map(request.cursors) };
-    await this.#authorize(job);
+    await this.#admin.authorizeBackup(job);
     this.#running.check(1, "backups are being read");
     this.#running.charge(1);
     try {
-      if (job.group === "") yield* this.#wholeBackup(job);
-      else yield* this.#reader.section(this.#nameOf(job.group), job);
+      const chunks = job.group === ""
+        ? this.#wholeBackup(job)
+        : this.#reader.section(this.#nameOf(job.group), job);
+      let isFirst = true;
+      for await (const chunk of chunks) {
+        if (isFirst) this.#audit(job);
+        isFirst = false;
+        yield chunk;
+      }
     } finally {
       this.#running.release(1);
     }
   }
 
   /**
-   * Checks the caller's permission. `dkv backup --follow` asks for an incremental backup several
-   * times a second, so only the first such call of a connection is written to the audit log.
+   * Writes a backup to the audit log. Call it before the first bytes leave, and no earlier: during
+   * an outage, `dkv backup --follow` repeats calls that read nothing. That command also asks for an
+   * incremental backup several times a second, so only the first of a connection gets a line.
    */
-  async #authorize(job: Job): Promise<void> {
+  #audit(job: Job): void {
     const connection = job.reader?.output ?? {};
     const user = job.caller.type === "user" ? job.caller.name : "";
-    const isAudited = job.cursors.size === 0 ||
-      this.#audited.get(connection) !== user;
-    await this.#admin.authorizeBackup(job, { isAudited });
+    if (job.cursors.size > 0 && this.#audited.get(connection) === user) return;
     this.#audited.set(connection, user);
+    this.#admin.auditBackup(job);
   }
 
   async *#wholeBackup(job: Job): AsyncGenerator<Uint8Array> {

@@ -1,8 +1,10 @@
-/** From which replica a backup reads a group. */
+/** From which replica a backup reads a group, and what the audit log says about backups. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertRejects } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
 import { describe } from "../../cluster/backup/frame.ts";
 import { FULL_BACKUP } from "../../cluster/backup/request.ts";
+import { Audit } from "../../service/audit.ts";
 import { BackupService } from "../../service/backup_service.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { UNLIMITED } from "../../store/catalogue.ts";
@@ -63,4 +65,48 @@ Deno.test("backup service: a node reads its own replica, unless that replica is 
   assertEquals(await sourceOfShop([]), "n1");
   assertEquals(await sourceOfShop(["n1"]), "n2");
   assertEquals(await sourceOfShop(["n1", "n2"]), "n3");
+});
+
+Deno.test("backup service: the audit log has no line for a backup that reads nothing", async () => {
+  const lines: string[] = [];
+  const audit = new Audit((text, { result }) =>
+    lines.push(`${text} ${result}`)
+  );
+  const { admin } = startSingle({ audit });
+  await admin.catchUp();
+  let hasLeader = false;
+  const catchUp = () =>
+    hasLeader
+      ? admin.catchUp()
+      : Promise.reject(new DkvError("NO_LEADER", "There is an outage"));
+  async function* section() {
+    await catchUp();
+    yield describe("warning", "This frame stands for a section");
+  }
+  const service = new BackupService({
+    nodeId: "n1",
+    admin,
+    cluster: {
+      id: () => "c",
+      catalogue: () => admin.catalogue,
+      wallMs: () => 1,
+      isUp: () => true,
+      unavailableIn: () => [],
+      addressOf: () => "",
+    },
+    reader: { catchUp, section },
+    relay: section,
+  });
+  const { signal } = new AbortController();
+  const read = (group: string) =>
+    Array.fromAsync(
+      service.read({ ...FULL_BACKUP, group }, { ...CALL, signal }),
+    );
+  for (const group of ["", "default"]) {
+    await assertRejects(() => read(group), DkvError, "outage");
+  }
+  assertEquals(lines, []);
+  hasLeader = true;
+  await read("");
+  assertEquals(lines, ["audit: read a backup done"]);
 });
