@@ -25,6 +25,8 @@ import { clusterVersionsOf } from "./peer/frame.ts";
 type Hellos = ReadonlyMap<string, Hello | null>;
 
 export interface ClusterVersionOptions {
+  /** The id of this node. */
+  readonly nodeId: string;
   /** The version in the data directory at the start. */
   readonly saved: number;
   /** Writes a version into the data directory, durably. Throws if the disk is full. */
@@ -77,25 +79,48 @@ export class ClusterVersion {
    * Raises the version to the newest version that this release supports. Make a linearizable read
    * first, or this node may overlook a new member that runs an older release.
    *
-   * @throws {DkvError} UPGRADE_REQUIRED if a node is older, or is down and might be.
+   * @throws {DkvError} UPGRADE_REQUIRED if a node, this one included, is older than another node,
+   * or if a member is down, so that its release is unknown.
    */
   finalize(): void {
-    if (this.#current === CLUSTER_VERSION_MAX) return;
-    const obstacles = obstaclesToUpgrade(this.#options.hellos());
+    const { nodeId, hellos } = this.#options;
+    const releases = new Map<string, Release | null>([[nodeId, OWN_RELEASE]]);
+    for (const [id, hello] of hellos()) {
+      releases.set(id, hello && releaseOf(hello));
+    }
+    const obstacles = obstaclesToUpgrade(releases);
     if (obstacles.length === 0) return this.observe(CLUSTER_VERSION_MAX);
     throw new DkvError(
       "UPGRADE_REQUIRED",
       `Cannot finalize the upgrade: ${obstacles.join(", ")}. ` +
-        `Start every member with dkv ${RELEASE}, or remove it`,
+        "Start every member with the new release, or remove it",
     );
   }
 }
 
-/** Names each node that is too old for the newest cluster version, or is down and might be. */
-function obstaclesToUpgrade(hellos: Hellos): string[] {
-  return [...hellos].flatMap(([nodeId, hello]) => {
-    if (hello === null) return `${nodeId} is unreachable`;
-    const isOld = clusterVersionsOf(hello).max < CLUSTER_VERSION_MAX;
-    return isOld ? `${nodeId} runs dkv ${hello.softwareVersion}` : [];
-  });
+/** A release of dkv, and the newest cluster version that it supports. */
+interface Release {
+  readonly name: string;
+  readonly versionMax: number;
+}
+
+const OWN_RELEASE: Release = { name: RELEASE, versionMax: CLUSTER_VERSION_MAX };
+
+function releaseOf(hello: Hello): Release {
+  const { max } = clusterVersionsOf(hello);
+  return { name: hello.softwareVersion, versionMax: max };
+}
+
+/** Names each node that is older than another node, or is down and has no known release. */
+function obstaclesToUpgrade(
+  releases: ReadonlyMap<string, Release | null>,
+): string[] {
+  const newest = Math.max(
+    ...releases.values().map((release) => release?.versionMax ?? 0),
+  );
+  return [...releases].flatMap(([nodeId, release]) => {
+    if (release === null) return `${nodeId} is unreachable`;
+    const isOld = release.versionMax < newest;
+    return isOld ? `${nodeId} runs dkv ${release.name}` : [];
+  }).sort();
 }

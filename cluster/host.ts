@@ -509,6 +509,7 @@ export class NodeHost<N extends Network = Network> {
   #makeVersion(): ClusterVersion {
     const { identity, saveIdentity, logger } = this.#options;
     return new ClusterVersion({
+      nodeId: identity.nodeId,
       saved: identity.format,
       save: (format) => saveIdentity({ ...identity, format }),
       journal: this.#environment.files.journal,

@@ -15,7 +15,6 @@ import {
   type NodeRow,
   STALLED,
   summaryOf,
-  type Upgrade,
   upgradeOf,
 } from "../../client/admin/cluster_summary.ts";
 import { replicaHintsOf } from "../../client/admin/replica_advice.ts";
@@ -67,7 +66,7 @@ const STATUS_FLAGS = {
   interval: duration("time between refreshes with --watch; default 1s"),
   wait: valued(
     "TIME",
-    "return when another node may be stopped; exit code 5 after TIME, which is optional",
+    "return when added nodes run and another may be stopped; exit code 5 after TIME, which is optional",
     (text, name) => text === "" ? null : parseDurationMs(text, name),
   ),
   ...CLIENT_FLAGS,
@@ -106,7 +105,7 @@ export const status = command({
     let rows = await monitor.poll();
     let noted = "";
     while (
-      waits && !mayStopNode(rows) && performance.now() < endMs &&
+      waits && !isWaitOver(rows) && performance.now() < endMs &&
       stop.received === null
     ) {
       const text = summaryOf(rows)?.text ?? "no node responds";
@@ -130,7 +129,7 @@ function exitCodeFor(cli: Invocation, rows: readonly NodeRow[]): number {
   const summary = summaryOf(rows);
   if (summary !== null) {
     const isDone = cli.given.has("wait")
-      ? summary.mayStopNode
+      ? isSettled(rows)
       : summary.acceptsWrites;
     return isDone ? EXIT.done : EXIT.unavailable;
   }
@@ -142,18 +141,24 @@ function exitCodeFor(cli: Invocation, rows: readonly NodeRow[]): number {
 }
 
 /**
- * True if the cluster stays available when another node stops.
+ * Like {@linkcode isSettled}.
  *
  * @throws {DkvError} AUTH_REQUIRED if the nodes give that information only after a login.
  */
-function mayStopNode(rows: readonly NodeRow[]): boolean {
+function isWaitOver(rows: readonly NodeRow[]): boolean {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const isReady = statuses.some(({ notReady }) => notReady === "");
   if (isReady && statuses.every(isLimited)) {
     const text = "Log in to see whether a node may be stopped";
     throw new DkvError("AUTH_REQUIRED", text);
   }
-  return summaryOf(rows)?.mayStopNode ?? false;
+  return isSettled(rows);
+}
+
+/** True if all added nodes have joined, and the cluster stays available when another node stops. */
+function isSettled(rows: readonly NodeRow[]): boolean {
+  return summaryOf(rows)?.mayStopNode === true &&
+    membersOf(rows).every(({ isStarted }) => isStarted);
 }
 
 /**
@@ -420,7 +425,6 @@ export const upgrade = command({
     await using client = await connect(cli);
     if (finalizes) await new Admin(client).finalizeUpgrade();
     const { summary, ...json } = upgradeOf(await pollVersions(cli));
-    if (finalizes && json.isPending) throw stillPendingError(json.nodes);
     const cells = json.nodes.map(({ nodeId, release, clusterVersionMax }) =>
       release === null
         ? [nodeId, "unreachable"]
@@ -430,24 +434,6 @@ export const upgrade = command({
     await cli.print(json, [summary, ...finalizes ? [] : lines]);
   },
 });
-
-/**
- * The error for an upgrade that a node of the old release was asked to finalize. That node knows no
- * newer cluster version, so it reports success.
- */
-function stillPendingError(nodes: Upgrade["nodes"]): DkvError {
-  const newest = Math.max(...nodes.map((node) => node.clusterVersionMax));
-  const obstacles = nodes.filter((node) => node.clusterVersionMax < newest)
-    .map(({ nodeId, release }) =>
-      release === null
-        ? `${nodeId} is unreachable`
-        : `${nodeId} runs dkv ${release}`
-    );
-  return new DkvError(
-    "UPGRADE_REQUIRED",
-    `Cannot finalize the upgrade: ${obstacles.join(", ")}`,
-  );
-}
 
 /** @throws {DkvError} AUTH_REQUIRED, UNREACHABLE */
 async function pollVersions(cli: Invocation): Promise<NodeRow[]> {

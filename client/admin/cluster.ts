@@ -5,6 +5,7 @@
  * @module
  */
 
+import { DkvError } from "../../base/errors.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   CLUSTER_ACTIVITY,
@@ -109,10 +110,23 @@ export class ClusterAdmin {
     await this.#changeMembers({ nodeId, remove: true }, options);
   }
 
-  /** Turns on the formats of a new release, which all members must run. It can't be undone. */
+  /**
+   * Turns on the formats of a new release, which all members must run. It can't be undone.
+   *
+   * @throws {DkvError} UPGRADE_REQUIRED while a member runs an older release, or is unreachable.
+   */
   async finalizeUpgrade(options: CallOptions = {}): Promise<void> {
     checkOptions(options, CALL_OPTIONS);
-    await this.#endpoints.write(CLUSTER_FINALIZE_UPGRADE, {}, options);
+    const { header, isFinalized } = await this.#endpoints.write(
+      CLUSTER_FINALIZE_UPGRADE,
+      {},
+      options,
+    );
+    if (isFinalized) return;
+    // A node of 0.3.0 doesn't refuse, because it knows no newer cluster version.
+    const nodeId = header?.nodeId ?? "a node";
+    const text = `Cannot finalize the upgrade: ${nodeId} runs dkv 0.3.0`;
+    throw new DkvError("UPGRADE_REQUIRED", text);
   }
 
   /** Returns a node's recent activity, optionally since a Unix time. Works without a majority. */

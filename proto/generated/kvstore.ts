@@ -8472,7 +8472,7 @@ export const CLUSTER_CHANGE_MEMBERS: pb.ServerMethod<ChangeMembersRequest, Chang
 
 /**
  * Raises the cluster version to the newest one of the node's release, for good. Fails with
- * UPGRADE_REQUIRED while a member is older or unreachable. Only for the role root.
+ * UPGRADE_REQUIRED while a member is older than another, or unreachable. Only for the role root.
  */
 export const CLUSTER_FINALIZE_UPGRADE: pb.ServerMethod<FinalizeUpgradeRequest, FinalizeUpgradeResponse, "unary"> = {
   path: "/kvstore.v1.Cluster/FinalizeUpgrade",
@@ -9986,6 +9986,11 @@ export function readFinalizeUpgradeRequest(reader: pb.Reader): FinalizeUpgradeRe
 
 export interface FinalizeUpgradeResponse {
   readonly header?: Header | undefined;
+  /**
+   * True if all members run the same release. A node of 0.3.0 responds without this field, and
+   * without an error even if other members are newer.
+   */
+  readonly isFinalized: boolean;
 }
 
 export function writeFinalizeUpgradeResponse(writer: pb.Writer, message: FinalizeUpgradeResponse): void {
@@ -9993,6 +9998,9 @@ export function writeFinalizeUpgradeResponse(writer: pb.Writer, message: Finaliz
     const opened = writer.open(1);
     writeHeader(writer, message.header);
     writer.close(opened);
+  }
+  if (message.isFinalized !== false) {
+    writer.boolean(2, message.isFinalized);
   }
 }
 

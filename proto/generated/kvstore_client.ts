@@ -7473,7 +7473,7 @@ export const CLUSTER_CHANGE_MEMBERS: pb.ClientMethod<ChangeMembersRequest, Chang
 
 /**
  * Raises the cluster version to the newest one of the node's release, for good. Fails with
- * UPGRADE_REQUIRED while a member is older or unreachable. Only for the role root.
+ * UPGRADE_REQUIRED while a member is older than another, or unreachable. Only for the role root.
  */
 export const CLUSTER_FINALIZE_UPGRADE: pb.ClientMethod<FinalizeUpgradeRequest, FinalizeUpgradeResponse, "unary"> = {
   path: "/kvstore.v1.Cluster/FinalizeUpgrade",
@@ -8649,20 +8649,30 @@ export function writeFinalizeUpgradeRequest(_writer: pb.Writer, _message: Finali
 
 export interface FinalizeUpgradeResponse {
   readonly header: Header | null;
+  /**
+   * True if all members run the same release. A node of 0.3.0 responds without this field, and
+   * without an error even if other members are newer.
+   */
+  readonly isFinalized: boolean;
 }
 
 export function readFinalizeUpgradeResponse(reader: pb.Reader): FinalizeUpgradeResponse {
   let $header: FinalizeUpgradeResponse["header"] | null = null;
+  let $isFinalized: FinalizeUpgradeResponse["isFinalized"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         $header = reader.message(readHeader);
         break;
       }
-      default: reader.skipUnknown(tag, 1);
+      case 16: {
+        $isFinalized = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
     }
   }
-  return { header: $header };
+  return { header: $header, isFinalized: $isFinalized };
 }
 
 export interface TransferLeadershipRequest {

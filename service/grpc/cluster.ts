@@ -151,7 +151,10 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
 
   ChangeMembers: changeMembers,
 
-  FinalizeUpgrade: (_, { admin }, options) => admin.finalizeUpgrade(options),
+  async FinalizeUpgrade(_, { admin }, options) {
+    await admin.finalizeUpgrade(options);
+    return { isFinalized: true };
+  },
 };
 
 /** The handler that serves the client's database. */

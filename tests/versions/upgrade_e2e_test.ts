@@ -2,19 +2,11 @@
  * Nodes of the next release work with the running nodes and the data directories of this release.
  */
 
-import {
-  assert,
-  assertEquals,
-  assertNotEquals,
-  assertRejects,
-  assertStringIncludes,
-  fail,
-} from "@std/assert";
+import { assert, assertEquals, assertRejects, fail } from "@std/assert";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { openLoop } from "../../scripts/bench/open_loop.ts";
 import { Users } from "../../client/users.ts";
-import { CommandLine } from "../cli/command_line.ts";
 import { EtcdClient } from "../service/etcd/client.ts";
 import {
   eventually,
@@ -63,26 +55,29 @@ async function finalize(cluster: TestCluster, upgraded: Set<string>) {
     await cluster.restart(id);
     await cluster.ready(id);
   };
-  const refused = (reason: string) =>
-    eventuallyMatches(
-      () =>
-        cluster.call("node1", "Cluster.FinalizeUpgrade", {}).then(
-          () => fail("The upgrade was finalized"),
-          String,
-        ),
-      new RegExp(RegExp.escape(reason)),
-    );
+  /** Every running node refuses, whichever release it runs. */
+  const refused = async (reason: string) => {
+    for (const id of cluster.running()) {
+      await eventuallyMatches(
+        () =>
+          cluster.call(id, "Cluster.FinalizeUpgrade", {}).then(
+            () => fail(`${id} has finalized the upgrade`),
+            String,
+          ),
+        new RegExp(RegExp.escape(reason)),
+      );
+    }
+  };
   const page = new OperationsPage(cluster);
   const steps = page.section("Upgrade");
   for (const id of ["node2", "node3"]) await restart(id, { isNew: false });
   await steps.until("finalize");
   await refused(`node3 runs dkv ${RELEASE}`);
-  // An old node knows no newer version, and so doesn't refuse.
-  const { code, err } = await new CommandLine(cluster).run(
-    `upgrade finalize --endpoints ${cluster.address("node3")}`,
-  );
-  assertNotEquals(code, 0);
-  assertStringIncludes(err, `node3 runs dkv ${RELEASE}`);
+  // The old nodes can't know that the stopped node is newer.
+  await cluster.stop("node1");
+  await refused("node1 is unreachable");
+  await cluster.restart("node1");
+  await cluster.ready("node1");
   await restart("node2", { isNew: true });
   await cluster.stop("node3");
   await refused("node3 is unreachable");
