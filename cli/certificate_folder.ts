@@ -12,7 +12,7 @@
 
 import { dirname } from "node:path";
 import { createPrivateKey, X509Certificate } from "node:crypto";
-import { existsSync, statSync } from "node:fs";
+import { existsSync, rmSync, statSync } from "node:fs";
 import { isIpAddress } from "../base/address.ts";
 import type { Config } from "../base/config.ts";
 import { makeDirectory, writeTexts } from "../base/files.ts";
@@ -50,6 +50,11 @@ const LOST_KEY_ADVICE =
 const LOCAL_HOSTS = ["localhost", "127.0.0.1", "::1"];
 /** The folder of the certificate for the user root. */
 const ADMIN = "admin";
+/**
+ * The file that marks the folder of a removed node. The folder itself must stay: the node may still
+ * run with that certificate, and needs it to learn of its removal.
+ */
+const REMOVED = "removed";
 /** The certificates with which programs connect to the etcd of kubeadm, below its `--cert-dir`. */
 const KUBEADM_CLIENTS = [
   "apiserver-etcd-client.crt",
@@ -73,25 +78,52 @@ export async function provideCertificate(
 ): Promise<string | null> {
   const { tls } = await identityOf(cli);
   if (typeof tls !== "function") return null;
-  const own = cli.connecting(IDENTITY_FLAGS).certs;
-  const path = own === undefined
-    ? DEFAULT_CERTIFICATES
-    : dirname(own.replace(/\/+$/, ""));
-
-  if (
-    !existsSync(`${path}/${CA_KEY}`) ||
-    readIfExists(`${path}/${CA}/ca.crt`)?.text !== tls().ca
-  ) {
+  const path = folderBeside(cli);
+  if (!existsSync(`${path}/${CA_KEY}`) || !hasAuthority(path, tls().ca)) {
     return `It needs a certificate from your CA. If dkv has created the CA, run there: dkv certs node ${id} --hosts ${hosts}`;
   }
   const file = readIfExists(`${path}/${id}/node.crt`);
   const old = file && new X509Certificate(file.text);
-  const fits = old !== null && Date.parse(old.validTo) > Date.now() &&
+  const fits = old !== null && !existsSync(`${path}/${id}/${REMOVED}`) &&
+    Date.parse(old.validTo) > Date.now() &&
     hosts.every((host) =>
       isIpAddress(host) ? old.checkIP(host) : old.checkHost(host)
     );
   if (!fits) await new CertificateFolder(path).addNode(id, hosts);
   return `Its certificate is in ${path}/${id}. On another machine, pass a copy as --certs.`;
+}
+
+/**
+ * Marks the folder of a removed node, if the cluster's CA is beside this client's certificate.
+ * Without the mark, `dkv certs renew` would keep the removed machine's access alive for ever.
+ */
+export async function retireCertificate(
+  cli: Invocation,
+  id: string,
+): Promise<void> {
+  const { tls } = await identityOf(cli);
+  const path = folderBeside(cli);
+  if (typeof tls !== "function" || !hasAuthority(path, tls().ca)) return;
+  if (!existsSync(`${path}/${id}/node.crt`)) return;
+  const text = `${id} was removed, so dkv certs leaves this folder out.\n`;
+  writeTexts(`${path}/${id}`, { [REMOVED]: text });
+}
+
+/** The folder that contains the folder of this client's certificate. */
+function folderBeside(cli: Invocation): string {
+  const own = cli.connecting(IDENTITY_FLAGS).certs;
+  return own === undefined
+    ? DEFAULT_CERTIFICATES
+    : dirname(own.replace(/\/+$/, ""));
+}
+
+/** True if a folder has the CA whose certificates in PEM format are `trusted`. */
+function hasAuthority(
+  path: string,
+  trusted: string | Uint8Array | undefined,
+): boolean {
+  const file = readIfExists(`${path}/${CA}/ca.crt`);
+  return file !== null && file.text === trusted;
 }
 
 function folderOf(owner: CertificateOwner): string {
@@ -148,6 +180,7 @@ export class CertificateFolder {
   async addNode(id: string, hosts: readonly string[]): Promise<void> {
     const all = [...new Set([...hosts, ...LOCAL_HOSTS])];
     await this.add({ type: "node", id, hosts: all });
+    rmSync(`${this.path}/${id}/${REMOVED}`, { force: true });
   }
 
   /** Creates or replaces the certificate of a node or a user. */
@@ -292,9 +325,10 @@ export class CertificateFolder {
     }
   }
 
+  /** The folders of all users, and of the nodes that were not removed. */
   #names(): string[] {
     return [...Deno.readDirSync(this.path)].filter(({ name, isDirectory }) =>
-      isDirectory && name !== CA &&
+      isDirectory && name !== CA && !this.#has(`${name}/${REMOVED}`) &&
       (this.#has(`${name}/node.crt`) || this.#has(`${name}/client.crt`))
     ).map(({ name }) => name).sort();
   }

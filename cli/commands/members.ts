@@ -198,6 +198,8 @@ async function remove(context: Context, [nodeId, successor]: ActionWords) {
     if (isUndone && !wasDraining) await databases.drain(nodeId, false);
     throw error;
   }
+  const { retireCertificate } = await import("../certificate_folder.ts");
+  await retireCertificate(cli, nodeId);
   if (reduced.length > 0) {
     const names = databasesText(reduced);
     note(
