@@ -27,7 +27,8 @@ import { type Config, nodeOf } from "./base/config.ts";
 import { AssertionError, DkvError } from "./base/errors.ts";
 import { watchFreezes } from "./base/freezes.ts";
 import { LISTENING, type Logger } from "./base/log.ts";
-import { processEnvironment } from "./cluster/environment.ts";
+import { mayReach, processEnvironment } from "./cluster/environment.ts";
+import { serveEarlyDialers } from "./cluster/peer/early_dialers.ts";
 import type { Peers } from "./cluster/peer/peers.ts";
 import { NodeHost } from "./cluster/host.ts";
 import { StaleAddresses } from "./cluster/stale_addresses.ts";
@@ -153,7 +154,7 @@ export class Node {
       ask: askWith(this.#credentials, this.#questionConnections),
       data: () => this.#host?.data ?? null,
       onWaiting: (reason) => {
-        this.#ports.server.setNotReady(`${id} is ${reason}`);
+        this.#refuseCalls(`${id} is ${reason}`);
         onWaiting();
       },
     });
@@ -223,6 +224,18 @@ export class Node {
     if (member !== null) yield* this.#open(member);
     // An earlier answer would lack the members and the journal positions that this node knows.
     serveQuestions(this.#ports.server, bootstrap, this.#credentials);
+  }
+
+  /** Refuses calls while this node waits for other nodes, and notes the members that call. */
+  #refuseCalls(reason: string): void {
+    const { server } = this.#ports;
+    server.setNotReady(reason);
+    serveEarlyDialers(server, {
+      reason,
+      isSecure: this.#credentials.isSecure,
+      mayReach,
+      onHello: (hello) => this.#enrollment.bootstrap.dialedBy(hello),
+    });
   }
 
   /** Waits until the data directory is open, but no longer than `BRIEF_LOAD_MS`. */

@@ -13,9 +13,14 @@ import { CLUSTER_VERSION_MIN, OLD_CLUSTER_ADVICE } from "../base/version.ts";
 import { clusterVersionsOf } from "./peer/frame.ts";
 import type { Hello, Report } from "../proto/generated/peer.ts";
 import { withDigest } from "./peer/handshake.ts";
-import { digestOf, type Identity, type KnownMembers } from "./peer/identity.ts";
+import {
+  digestOf,
+  type Identity,
+  type KnownMembers,
+  nodeOfMember,
+} from "./peer/identity.ts";
 import type { Ask, Question } from "./peer/questions.ts";
-import { membersOf } from "../replicate/members.ts";
+import { MEMBERS_MAX, membersOf } from "../replicate/members.ts";
 import type { Configuration, Index } from "../replicate/message.ts";
 import type { ReadCallback } from "./group/pending_reads.ts";
 import { type HelloData, helloOf } from "./hello.ts";
@@ -108,6 +113,10 @@ export class Bootstrap {
   /** The callbacks that wait for each node to confirm its hello. */
   readonly #checks = new Map<string, Question["respond"][]>();
   readonly #answers = new Map<string, Answer>();
+  /** The addresses of the members that have dialed this empty node, and have answered there. */
+  readonly #dialers = new Map<string, string>();
+  /** The dialers whose answer is outstanding. */
+  readonly #uncheckedDialers = new Set<string>();
   #startMs = 0;
   #refreshMs = 0;
   #isStopped = false;
@@ -253,15 +262,46 @@ export class Bootstrap {
 
   /**
    * The addresses of the nodes to ask, by node id. A node without data knows only the nodes in its
-   * configuration file.
+   * configuration file, and the members that have dialed it.
    */
   #addresses(): ReadonlyMap<string, string> {
     const { config, identity, data } = this.#options;
     const { nodeId } = identity();
-    return data()?.addresses() ?? new Map(
-      config.nodes.filter(({ id }) => id !== nodeId)
-        .map(({ id, address }) => [id, address]),
-    );
+    return data()?.addresses() ?? new Map([
+      ...config.nodes.filter(({ id }) => id !== nodeId)
+        .map(({ id, address }) => [id, address] as const),
+      ...this.#dialers,
+    ]);
+  }
+
+  /**
+   * Call when another node dials this node while it waits. Without its data, this node would
+   * otherwise wait for ever if the cluster has removed or moved the nodes of its configuration
+   * file. The hello may be false, so the dialer counts only if the node at the address in the hello
+   * reports this node as a member.
+   */
+  dialedBy({ nodeId, address }: Hello): void {
+    const { ask, data, identity } = this.#options;
+    const unchecked = this.#uncheckedDialers;
+    const hasReport = typeof this.#answers.get(nodeId) === "object";
+    if (data() !== null || hasReport || unchecked.has(nodeId)) return;
+    if (this.#dialers.size + unchecked.size >= MEMBERS_MAX) return;
+    unchecked.add(nodeId);
+    ask({ nodeId, address }, {
+      hello: { ...this.#hello(), nodeId: "" },
+      timeoutMs: ANSWER_MS_MAX,
+      respond: (response) => {
+        unchecked.delete(nodeId);
+        const answer = answerOf(response, { nodeId, address });
+        if (typeof answer === "string" || answer.memberId === "") return;
+        if (!answer.members.map(nodeOfMember).includes(identity().nodeId)) {
+          return;
+        }
+        this.#dialers.set(nodeId, address);
+        this.#news.add(nodeId);
+        this.#askAgain();
+      },
+    });
   }
 
   /**
@@ -331,7 +371,8 @@ export class Bootstrap {
       return respond(new DkvError("IDENTITY_MISMATCH", text));
     }
     const report = () => this.#report(question);
-    if (!config.nodes.some(({ id }) => id === nodeId)) report();
+    // The hello of a node without an address, such as a removed node, can't be checked.
+    if (!this.#addresses().has(nodeId)) report();
     else if (data() === null) {
       // The asking node may bootstrap a cluster because this node answers "no data". So this node
       // records the asking node's data directory first. It can then ignore a late "no data" from an

@@ -223,7 +223,7 @@ export class NodeHost<N extends Network = Network> {
       configuration,
       configurationIndex: index,
       hasLeader: main.leader !== null,
-      addresses: () => this.addresses.current(),
+      addresses: () => this.addresses.all,
       read: (done, timeoutMs) => main.read(done, timeoutMs),
       refusalToReplace: (nodeId) => this.redundancy.refusalToReplace(nodeId),
     };

@@ -10,6 +10,8 @@ import {
   type MetricsReader,
   writeDatabaseMetrics,
 } from "./database_metrics.ts";
+import { nodeOfMember } from "./peer/identity.ts";
+import { membersOf } from "../replicate/members.ts";
 import type { DiskSpace } from "./disk_space.ts";
 import process from "node:process";
 import {
@@ -26,7 +28,6 @@ import type { ZoneLoss } from "../proto/generated/kvstore.ts";
 import { DEFAULT, type GroupId, type HostId } from "../store/catalogue.ts";
 import { addContents } from "../store/key_index/key_census.ts";
 import type { NodeMemory } from "./node_memory.ts";
-import { nodeOfMember } from "./peer/identity.ts";
 import { type LedKeys, writeQueueMetrics } from "./queue_metrics.ts";
 import type { VerificationState } from "./verification.ts";
 
@@ -318,9 +319,11 @@ export class NodeMetrics {
 function writePeers(
   text: MetricsText,
   peers: PeerFigures,
-  { isConnected }: NodeFigures,
+  { isConnected, main }: NodeFigures,
 ): void {
-  const others = [...peers];
+  // A node that is only listed in the configuration file must raise no alert.
+  const members = membersOf(main.latestConfiguration).map(nodeOfMember);
+  const others = [...peers].filter(([peer]) => members.includes(peer));
   text.add({
     etcd_network_peer_round_trip_time_seconds: [
       "The time until another node has confirmed a message.",
@@ -339,7 +342,7 @@ function writePeers(
       others.map(([From, { traffic }]) => [{ From }, traffic.receivedBytes]),
     ],
     dkv_peer_connected: [
-      "Whether this node is connected to another node.",
+      "Whether this node is connected to another member.",
       others.map(([peer]) => [{ peer }, Number(isConnected(peer))]),
     ],
   });

@@ -7,7 +7,7 @@
  *   the replicated configuration    members that were added or moved while the cluster was running
  *   the configuration file          the other members
  *   a connected node's hello        nodes that are not in this node's configuration yet
- *   the configuration file          nodes that are not members: they may join
+ *   the configuration file          nodes that are not members, and were not removed: they may join
  * ```
  *
  * The first source doesn't count for an address that is stale (`stale_addresses.ts`). Such an
@@ -99,6 +99,10 @@ export class PeerAddresses {
   #configurations: readonly Configuration[] = [];
   /** The last result of {@linkcode current}. */
   #current: ReadonlyMap<NodeId, string> = new Map();
+  /** The removed nodes of the file, which {@linkcode current} has last left out. */
+  #removed: readonly NodeId[] = [];
+  readonly #isDraining = (nodeId: NodeId) =>
+    this.#options.main.catalogue.isDraining(nodeId);
 
   constructor(options: PeerAddressesOptions) {
     this.#options = options;
@@ -207,6 +211,11 @@ export class PeerAddresses {
     return current;
   }
 
+  /** The address of every other node, as last computed. */
+  get all(): ReadonlyMap<NodeId, string> {
+    return this.#current;
+  }
+
   /** The address of another node, as last computed; undefined if it is unknown. */
   of(nodeId: NodeId): string | undefined {
     return this.#current.get(nodeId);
@@ -268,7 +277,8 @@ export class PeerAddresses {
     const { main, onAddresses } = this.#options;
     const [applied, latest] = this.#configurations;
     const hasApplied = applied !== main.appliedConfiguration;
-    if (!hasApplied && latest === main.latestConfiguration) return;
+    const isSame = !hasApplied && latest === main.latestConfiguration;
+    if (isSame && this.#removed.every(this.#isDraining)) return;
     onAddresses(this.current());
     if (!hasApplied) return;
     this.#warnIfMoved();
@@ -454,7 +464,7 @@ export class PeerAddresses {
     for (const { nodeId, memberId: member, address } of this.#hellos.values()) {
       if (!isRejoined(member) || !isConnected(nodeId)) continue;
       if (members.includes(member)) continue;
-      const isDraining = main.catalogue.isDraining(nodeId);
+      const isDraining = this.#isDraining(nodeId);
       const isListed = this.#file.has(nodeId) && !isDraining;
       const hasInvitation = members.includes(invitedMember(nodeId)) ||
         invitationAt(configuration, address) !== undefined;
@@ -471,6 +481,10 @@ export class PeerAddresses {
    * The address of every other node, from all sources. Later configurations take precedence. The
    * earlier configuration is included for the members that are being removed: they still need the
    * entry that commits their removal.
+   *
+   * A removed node keeps its mark as draining, and is left out although the file lists it. With a
+   * connection from the leader, a removed node that has missed its removal would take the leader
+   * for slow, and wait for it instead of asking the voters (`removal_check.ts`).
    */
   #resolve(configurations: readonly Configuration[]): Map<NodeId, string> {
     const found = new Map<NodeId, string>();
@@ -492,7 +506,11 @@ export class PeerAddresses {
       if (found.has(nodeId)) this.#unlisted.delete(nodeId);
       else found.set(nodeId, address);
     }
+    this.#removed = [...this.#file.keys()].filter((nodeId) =>
+      !found.has(nodeId) && this.#isDraining(nodeId)
+    );
     for (const [nodeId, address] of this.#file) {
+      if (this.#removed.includes(nodeId)) continue;
       const isTaken = found.has(nodeId) ||
         [...found.values()].some((other) => isSameAddress(other, address));
       if (!isTaken) found.set(nodeId, address);

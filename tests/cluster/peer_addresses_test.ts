@@ -378,3 +378,21 @@ Deno.test("peer addresses: only a moved or joining node takes over the stale add
   assertEquals(portsAfterCatchingUp(new Fixture(THREE, "node1/bb")), FROM_FILE);
   assertEquals(portsAfterCatchingUp(new Fixture()), STORED);
 });
+
+Deno.test("peer addresses: a removed node of the file has no address until it may return", () => {
+  const fixture = new Fixture();
+  const two = simpleConfiguration(["node1", "node2"]);
+  fixture.draining.add("node3");
+  fixture.change(two, THREE);
+  assertEquals(fixture.ports(), FROM_FILE, "the removal isn't committed");
+  fixture.change(two);
+  assertEquals(fixture.ports(), { node2: ":2", node9: ":9" });
+  fixture.change(changeConfiguration(two, { addLearners: ["node3/invited"] }));
+  assertEquals(fixture.ports(), FROM_FILE, "it was added again");
+
+  fixture.change(two);
+  fixture.addresses.update();
+  fixture.draining.clear();
+  fixture.addresses.update();
+  assertEquals(fixture.addresses.of("node3"), "127.0.0.1:3");
+});
