@@ -48,6 +48,7 @@ export type {
   ClusterAdmin,
   JoinSettings,
   Top,
+  TopOptions,
 } from "./admin/cluster.ts";
 
 /** Options of {@linkcode Admin.compact}. */

@@ -122,7 +122,7 @@ function openServices(
       isDiskExhausted: () => storage.exhausted,
       readQueue,
       requestBuckets,
-      sample: sampler.of(database),
+      sampler: sampler.of(database),
       timeZones,
     });
     router.add(group.id, service);

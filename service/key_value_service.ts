@@ -11,7 +11,12 @@ import type { Range } from "../proto/generated/kvstore.ts";
 import { DataAudit } from "./data_audit.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import type { Request } from "../store/command.ts";
-import { type Access, findIn, type Footprint } from "../store/footprint.ts";
+import {
+  type Access,
+  findIn,
+  type Footprint,
+  hasAccess,
+} from "../store/footprint.ts";
 import {
   checkRequest,
   commandOf,
@@ -33,13 +38,18 @@ import {
 import { idOfDatabase, idOfDefault } from "./database_id.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { Audit } from "./audit.ts";
-import type { BeginSample } from "./top.ts";
+import type { DatabaseSampler } from "./top.ts";
 import type { Configuration } from "../replicate/message.ts";
 import type { Store } from "../store.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import { QuotaCheck, type QuotaCheckOptions } from "./quota.ts";
 import type { WriteWaiter } from "../cluster/group/proposals.ts";
-import { expectResult, type Result, type ResultOf } from "../store/result.ts";
+import {
+  expectResult,
+  type Result,
+  resultBytes,
+  type ResultOf,
+} from "../store/result.ts";
 import type { Watch, Watchers, WatchOptions } from "../store/watch.ts";
 import { changesCluster } from "../store/restore.ts";
 import type { RestoreStep } from "../proto/generated/entry.ts";
@@ -122,7 +132,7 @@ export interface KeyValueServiceOptions
   /** Shared by all groups of the node. */
   readonly readQueue: ReadQueue;
   readonly audit: Audit;
-  readonly sample: BeginSample;
+  readonly sampler: DatabaseSampler;
   /** The rules of time zones that the node has now. */
   readonly timeZones: () => TimeZones;
 }
@@ -169,7 +179,7 @@ export class KeyValueService {
   /** See {@linkcode sharedCatchUp}. */
   readonly catchUp: () => Promise<void>;
   readonly #group: ServedReplica;
-  readonly #sample: BeginSample;
+  readonly #sampler: DatabaseSampler;
   readonly #timeZones: () => TimeZones;
   /** Null for `default`, whose id changes while its replica is open. */
   readonly #databaseId: string | null;
@@ -189,7 +199,7 @@ export class KeyValueService {
     const { settings, database } = options;
     this.database = database;
     this.isDiskExhausted = options.isDiskExhausted;
-    this.#sample = options.sample;
+    this.#sampler = options.sampler;
     this.#timeZones = options.timeZones;
     this.admission = new Admission(group, options);
     this.quota = new QuotaCheck({
@@ -208,7 +218,7 @@ export class KeyValueService {
       : idOfDatabase({ name: database, groups });
     this.settings = settings;
     const { admission } = this;
-    const { readQueue: queue, sample, audit } = options;
+    const { readQueue: queue, sampler, audit } = options;
     const countRead = () => this.quota.checkRead();
     const gate = this.gate = gateOf(group, {
       ...options,
@@ -224,7 +234,7 @@ export class KeyValueService {
       readQueue: queue,
       catchUp: (refusal, waiter) => waitAfterRefusal(gate, refusal, waiter),
     });
-    this.reads = new ReadService(gate, { queue, sample });
+    this.reads = new ReadService(gate, { queue, sampler });
     this.maintenance = new ReplicaMaintenance(group, {
       gate,
       admission,
@@ -365,11 +375,7 @@ export class KeyValueService {
       checkTimeZones(request.else, this.#timeZones());
     }
     waiter = this.audit.observe(request, waiter);
-    const end = this.#sample(request.type, footprint, waiter);
-    if (end !== null) {
-      const timed = waiter;
-      waiter = { ...timed, settle: (result) => (end(), timed.settle(result)) };
-    }
+    waiter = this.#sample(request, footprint, waiter);
     // If this node knows the permission, propose at once. In `default`, every replica checks it
     // again when it applies the write.
     if (this.admission.isAllowed(footprint, waiter.caller)) {
@@ -384,6 +390,27 @@ export class KeyValueService {
     const prepare = () => this.#prepare(request, footprint, waiter);
     this.#writes.addIfAllowed(prepare, footprint, waiter);
     return false;
+  }
+
+  /** Counts a write for `dkv top`. Returns a waiter that also counts the outcome, if necessary. */
+  #sample(
+    request: Request,
+    footprint: Footprint,
+    waiter: WriteWaiter,
+  ): WriteWaiter {
+    const end = this.#sampler.begin(request.type, footprint, waiter);
+    this.#sampler.countWritten(footprint, waiter);
+    // `ReadService.respondWith` counts the entries of deferred reads.
+    const returnsEntries = !waiter.deferReads && hasAccess(footprint, "return");
+    if (end === null && !returnsEntries) return waiter;
+    const settle = (outcome: Result | Error) => {
+      end?.();
+      if (returnsEntries && !(outcome instanceof Error)) {
+        this.#sampler.countRead(resultBytes(outcome), footprint, waiter);
+      }
+      waiter.settle(outcome);
+    };
+    return { ...waiter, settle };
   }
 
   /**

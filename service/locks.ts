@@ -221,6 +221,7 @@ export async function* changesOf(
       hasRoom: () => bytes < EVENT_BYTES_MAX,
       deliver: (events) => {
         if (bytes >= EVENT_BYTES_MAX) return false;
+        service.reads.countEvents(events, { type: "read", range }, write);
         for (const event of events) {
           queue.push(event);
           bytes += EVENT_OVERHEAD_BYTES + event.key.length + event.value.length;

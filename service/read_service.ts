@@ -14,13 +14,20 @@
  *   respondFrom  the same, for data other than ranges
  * ```
  *
- * All of them reject with the errors of `ReadGate.open` and `ReadQueue.run`.
+ * All of them reject with the errors of `ReadGate.open` and `ReadQueue.run`, and count the bytes of
+ * their results for `dkv top`. Streams that get their data in another way call `countSent` or
+ * `countEvents`.
  *
  * @module
  */
 
 import type { Requester } from "./requester.ts";
-import { allPieces, type Encoded, type Parts } from "../base/bytes.ts";
+import {
+  allPieces,
+  type Encoded,
+  lengthOf,
+  type Parts,
+} from "../base/bytes.ts";
 import { LIMITS } from "../base/limits.ts";
 import { allSteps, type Steps } from "../base/scheduler.ts";
 import { stepsOf } from "../base/work.ts";
@@ -32,13 +39,14 @@ import {
 } from "../cluster/group/read_gate.ts";
 import type { Views } from "../cluster/group/views.ts";
 import type { Entry, QueryRequest, Range } from "../proto/generated/kvstore.ts";
-import type { ListPage } from "../store.ts";
+import type { ListPage, WatchEvent } from "../store.ts";
 import type { Caller } from "../store/caller.ts";
 import type { Request, TransactRequest } from "../store/command.ts";
 import {
   type Access,
   all,
   type Footprint,
+  hasAccess,
   largestSum,
   type Scan,
 } from "../store/footprint.ts";
@@ -66,12 +74,12 @@ import {
 import type { CallOptions } from "./admission.ts";
 import { waitAt } from "./gate.ts";
 import { type ReadQueue, WAIT_MS_MAX } from "./read_queue.ts";
-import type { BeginSample } from "./top.ts";
+import type { DatabaseSampler } from "./top.ts";
 
 export interface ReadOptions extends CallOptions, Consistency {}
 
 export interface StepOptions<T> extends ReadOptions {
-  /** The memory that the result takes. Default: 0. */
+  /** The memory that the result takes, which also counts as read. Default: 0. */
   readonly bytesOf?: (result: T) => number;
 }
 
@@ -88,7 +96,7 @@ export interface ResponseOptions<From> extends ReadOptions {
 export interface ReadServiceOptions {
   /** Shared by all groups of the node. */
   readonly queue: ReadQueue;
-  readonly sample: BeginSample;
+  readonly sampler: DatabaseSampler;
 }
 
 /** The memory to expect for an entry whose size isn't known yet. Most entries are smaller. */
@@ -105,12 +113,12 @@ const ENTRIES_PER_STEP = 1.2 * LIMITS.listPageEntries;
 export class ReadService {
   readonly #gate: ReadGate;
   readonly #queue: ReadQueue;
-  readonly #sample: BeginSample;
+  readonly #sampler: DatabaseSampler;
 
   constructor(gate: ReadGate, options: ReadServiceOptions) {
     this.#gate = gate;
     this.#queue = options.queue;
-    this.#sample = options.sample;
+    this.#sampler = options.sampler;
   }
 
   // ---------------------------------------------------------------- one key
@@ -131,12 +139,13 @@ export class ReadService {
     checkKey(key);
     checkRevision(options.revision ?? 0);
     const access = keyAccess(key);
-    const end = this.#sample("get", access, options);
+    const end = this.#sampler.begin("get", access, options);
     await waitAt(this.#gate, access, options);
     let bytes = 0;
     const read = () => {
       const entry = this.#gate.get(access, options);
       if (entry !== null) bytes = entryBytes(entry);
+      this.countSent(bytes, access, options);
       end?.();
       return convert(entry);
     };
@@ -160,7 +169,8 @@ export class ReadService {
   ): Entry | null {
     const access = keyAccess(key);
     const entry = this.#gate.get(access, options);
-    this.#sample("get", access, options)?.(options.arrivedMs);
+    this.#sampler.begin("get", access, options)?.(options.arrivedMs);
+    if (entry !== null) this.countSent(entryBytes(entry), access, options);
     return entry;
   }
 
@@ -204,7 +214,8 @@ export class ReadService {
     }
     views.close();
     const access = recordsAccess(request.range.index);
-    this.#sample("query", access, options)?.(options.arrivedMs);
+    this.#sampler.begin("query", access, options)?.(options.arrivedMs);
+    this.countSent(resultBytes(first.value), access, options);
     return first.value;
   }
 
@@ -218,7 +229,7 @@ export class ReadService {
    * Runs a query in the queue, and closes the views afterwards. It goes on with the steps that have
    * `begun`, unless the queue makes it begin again.
    */
-  #queryInSteps(
+  async #queryInSteps(
     request: QueryRequest,
     views: Views,
     { begun, ...options }: CallOptions & {
@@ -227,7 +238,7 @@ export class ReadService {
     },
   ): Promise<ResultOf<"query">> {
     const access = recordsAccess(request.range.index);
-    const end = this.#sample("query", access, options);
+    const end = this.#sampler.begin("query", access, options);
     const begin = () => {
       const { keys } = views;
       const steps = begun ??
@@ -236,10 +247,14 @@ export class ReadService {
       return steps;
     };
     const call = { ...options, check: () => views.check(access) };
-    return this.#queue.runSteps(begin, call, resultBytes).finally(() => {
+    try {
+      const result = await this.#queue.runSteps(begin, call, resultBytes);
+      this.countSent(resultBytes(result), access, options);
+      return result;
+    } finally {
       views.close();
       end?.(options.arrivedMs);
-    });
+    }
   }
 
   // ---------------------------------------------------------------- bounded results
@@ -263,11 +278,14 @@ export class ReadService {
     options: StepOptions<T>,
     begin: (views: Views) => Steps<T>,
   ): Promise<T> {
-    const end = this.#sample("read", access, options);
+    const end = this.#sampler.begin("read", access, options);
     using views = await this.#open(access, options);
     const call = { ...options, check: () => views.check(access) };
-    return await this.#queue.runSteps(() => begin(views), call, options.bytesOf)
+    const { bytesOf } = options;
+    const result = await this.#queue.runSteps(() => begin(views), call, bytesOf)
       .finally(end);
+    this.countSent(bytesOf?.(result) ?? 0, access, options);
+    return result;
   }
 
   /**
@@ -323,7 +341,7 @@ export class ReadService {
     checkRevision(options.revision ?? 0);
     checkCount("limit", options.limit ?? 0);
     const access = { type: "read", range } as const;
-    const end = this.#sample("list", access, options);
+    const end = this.#sampler.begin("list", access, options);
     using views = await this.#open(access, options);
     const { hiddenUntilMs } = views.keys;
     let rest = range;
@@ -336,6 +354,7 @@ export class ReadService {
         views.keys.page(rest, { limit, keysOnly, reverse, bytesMax }),
         { ...options, isFirst: rest === range, check },
       );
+      this.countSent(sumBytes(page.entries), access, options);
       left -= page.entries.length;
       if (!page.more || left === 0) {
         end?.();
@@ -382,7 +401,7 @@ export class ReadService {
       { type: "look" },
       ...operations.map(({ range }): Access => ({ type: "read", range })),
     );
-    const end = this.#sample("range", access, options);
+    const end = this.#sampler.begin("range", access, options);
     const revision = operations[0]?.revision;
     const read = { caller, timeoutMs, allowStale, revision };
     await waitAt(this.#gate, access, read);
@@ -391,7 +410,8 @@ export class ReadService {
     const isSmall = operations.every(({ range, limit }) =>
       limit === 1 || isOneKey(range)
     );
-    return await this.#queue.respond(options.layout(views.keys.point, ranges), {
+    const steps = options.layout(views.keys.point, ranges);
+    const response = await this.#queue.respond(steps, {
       reader,
       timeoutMs,
       kind: isSmall ? "key" : "range",
@@ -401,6 +421,7 @@ export class ReadService {
         end?.();
       },
     });
+    return this.#counted(response, access, options);
   }
 
   /** Like {@linkcode respond}, for a response that `layout` reads from any of the views. */
@@ -409,9 +430,9 @@ export class ReadService {
     options: ReadOptions,
     layout: (views: Views) => Steps<Parts>,
   ): Promise<Encoded> {
-    const end = this.#sample("read", access, options);
+    const end = this.#sampler.begin("read", access, options);
     const views = await this.#open(access, options);
-    return await this.#queue.respond(layout(views), {
+    const response = await this.#queue.respond(layout(views), {
       ...options,
       kind: "range",
       ranges: views.keys.newReader(),
@@ -420,6 +441,7 @@ export class ReadService {
         end?.();
       },
     });
+    return this.#counted(response, access, options);
   }
 
   /** Counts the keys of a range. For a past revision, it visits only the changes since. */
@@ -438,7 +460,7 @@ export class ReadService {
     options: ResponseOptions<ResultOf<"transact">> & { footprint: Footprint },
   ): Promise<Encoded> {
     const { footprint } = options;
-    const end = this.#sample("read", footprint, options);
+    const end = this.#sampler.begin("read", footprint, options);
     const views = await this.#open(footprint, options);
     const { responseBytesMax } = LIMITS;
 
@@ -476,16 +498,51 @@ export class ReadService {
   ): Encoded | Promise<Encoded> {
     const ranges = views.keys.newReader();
     const steps = options.layout(result, ranges);
+    const footprint = commandOf(request).footprint(request);
     if (!hasDeferred(result)) {
       views.close();
-      return allPieces(allSteps(steps));
+      const response = allPieces(allSteps(steps));
+      // A response without entries only acknowledges a write.
+      return hasAccess(footprint, "return")
+        ? this.#counted(response, footprint, options)
+        : response;
     }
     const { reader, timeoutMs } = options;
-    const footprint = commandOf(request).footprint(request);
     const isSmall = largestSum(footprint, returnedBytes) <= ENTRY_BYTES;
     const kind = isSmall ? "key" : "range";
     const call = { reader, timeoutMs, kind, ranges } as const;
-    return this.#queue.respond(steps, { ...call, onEnd: views.close });
+    return this.#queue.respond(steps, { ...call, onEnd: views.close })
+      .then((response) => this.#counted(response, footprint, options));
+  }
+
+  // ---------------------------------------------------------------- bytes for `dkv top`
+
+  /** Counts bytes that a client gets from the keys of `access`. */
+  countSent(bytes: number, access: Footprint, requester: Requester): void {
+    this.#sampler.countRead(bytes, access, requester);
+  }
+
+  /** Counts the events that a client gets from a watch of the keys of `access`. */
+  countEvents(
+    events: readonly WatchEvent[],
+    access: Footprint,
+    requester: Requester,
+  ): void {
+    let bytes = sumBytes(events);
+    for (const { previous } of events) {
+      if (previous) bytes += entryBytes(previous);
+    }
+    this.countSent(bytes, access, requester);
+  }
+
+  #counted(
+    response: Encoded,
+    access: Footprint,
+    requester: Requester,
+  ): Encoded {
+    const bytes = "next" in response ? response.bytes : lengthOf(response);
+    this.countSent(bytes, access, requester);
+    return response;
   }
 
   async #open(access: Footprint, options: ReadOptions): Promise<Views> {

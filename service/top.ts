@@ -11,6 +11,9 @@
  * A sketch of all keys would cost a hash for each request, whereas a skipped request costs a
  * decrement.
  *
+ * The bytes that clients read and write have samples of their own, which `byte_sampler.ts` chooses
+ * by size.
+ *
  * @module
  */
 
@@ -29,32 +32,36 @@ import type {
   BusyKey,
   Range,
   SlowOperation,
-  TopResponse,
 } from "../proto/generated/kvstore.ts";
 import {
   type Access,
+  accessesOf,
   findIn,
   type Footprint,
   rangeOfAccess,
 } from "../store/footprint.ts";
 import { isOneKey, type Key, pathsOf, rangeOf } from "../store/range.ts";
+import { ByteSampler } from "./byte_sampler.ts";
 import { namesOf, type Requester } from "./requester.ts";
+import { type Load, ROWS, Sums, type Top, type TopOrder } from "./top_lists.ts";
 
-export type Top = Pick<
-  TopResponse,
-  "keys" | "prefixes" | "slowest" | "clients"
->;
-
-/**
- * Call when a request begins. Returns null, or a function to call when the request ends, if the
- * sampler wants to know its duration. If the request has waited before the first call, pass that
- * function the time of its arrival, by `performance.now()`.
- */
-export type BeginSample = (
-  operation: string,
-  footprint: Footprint,
-  requester: Requester,
-) => ((arrivedMs?: number) => void) | null;
+/** Takes the samples of one database. */
+export interface DatabaseSampler {
+  /**
+   * Call when a request begins. Returns null, or a function to call when the request ends, if the
+   * sampler wants to know its duration. If the request has waited before the first call, pass that
+   * function the time of its arrival, by `performance.now()`.
+   */
+  begin(
+    operation: string,
+    footprint: Footprint,
+    requester: Requester,
+  ): ((arrivedMs?: number) => void) | null;
+  /** Call for each response, page or batch of events that has data for a client. */
+  countRead(bytes: number, footprint: Footprint, requester: Requester): void;
+  /** Counts the keys, values and messages in a write, in all its branches. */
+  countWritten(footprint: Footprint, requester: Requester): void;
+}
 
 /** Keys that a request has used. */
 interface Use {
@@ -62,16 +69,22 @@ interface Use {
   readonly range: Range;
 }
 
+/** A sample of the bytes that a client has read or written. */
+interface Transfer extends Use, Pick<BusyClient, "user" | "address"> {
+  /** The bytes that the sample represents. */
+  readonly load: Load;
+  readonly ownBytes: number;
+}
+
 /** The samples of about one second. */
 interface Second {
   busy: (Use & Pick<BusyKey, "reads" | "writes">)[];
   slow: (Use & Omit<SlowOperation, "key">)[];
   clients: BusyClient[];
+  transfers: Transfer[];
 }
 
 const SECONDS = 20;
-/** The length of each list in a response. Also how many slow requests are kept for each second. */
-const ROWS = 10;
 /** Each node reports this many rows to the node that adds up the lists of all nodes. */
 const NODE_ROWS = 100;
 const KEYS_PER_DOUBLING = 32;
@@ -91,34 +104,61 @@ const ALL_KEYS = { start: "", end: null };
 
 export class RequestSampler {
   /** The newest first. */
-  readonly #seconds: Second[] = [{ busy: [], slow: [], clients: [] }];
+  readonly #seconds: Second[] = [emptySecond()];
   /** How many requests remain until the next sample. It is random, and `#distance` is its mean. */
   #countdown = 1;
   #distance = 1;
   /** The `#distance` at the start of this second, and the number of requests since then. */
   #firstDistance = 1;
   #requests = 0;
+  /** One for each direction, or many bytes of reads would hide the heaviest writer. */
+  readonly #byteSamplers = {
+    readBytes: new ByteSampler(),
+    writtenBytes: new ByteSampler(),
+  };
 
   /** Call about once per second. */
   tick(): void {
-    this.#seconds.unshift({ busy: [], slow: [], clients: [] });
+    this.#seconds.unshift(emptySecond());
     this.#seconds.splice(SECONDS);
     this.#firstDistance = Math.floor(this.#requests / REQUESTS_PER_DISTANCE) ||
       1;
     this.#requests = 0;
     this.#planSample();
+    this.#byteSamplers.readBytes.tick();
+    this.#byteSamplers.writtenBytes.tick();
   }
 
   /** Samples the requests of a database. Requests that are likely to be slow are all timed. */
-  of(database: string): BeginSample {
-    return (operation, footprint, requester) => {
-      this.#requests++;
-      const isDue = --this.#countdown === 0;
-      const isTimed = isDue ||
-        operation !== "get" && findIn(footprint, ifLarge) !== null;
-      if (!isTimed) return null;
-      if (isDue) this.#count(database, footprint, requester);
-      return this.#time({ database, operation }, footprint);
+  of(database: string): DatabaseSampler {
+    return {
+      begin: (operation, footprint, requester) => {
+        this.#requests++;
+        const isDue = --this.#countdown === 0;
+        const isTimed = isDue ||
+          operation !== "get" && findIn(footprint, ifLarge) !== null;
+        if (!isTimed) return null;
+        if (isDue) this.#count(database, footprint, requester);
+        return this.#time({ database, operation }, footprint);
+      },
+      countRead: (ownBytes, footprint, requester) => {
+        const readBytes = this.#byteSamplers.readBytes.weigh(ownBytes);
+        if (readBytes === 0) return;
+        const range = rangeReadBy(footprint);
+        const load = { reads: 0, writes: 0, readBytes };
+        this.#addTransfer({ database, range, load, ownBytes }, requester);
+      },
+      countWritten: (footprint, requester) => {
+        findIn(footprint, (access) => {
+          const ownBytes = bytesWrittenBy(access);
+          const writtenBytes = this.#byteSamplers.writtenBytes.weigh(ownBytes);
+          if (writtenBytes === 0) return null;
+          const range = rangeUsedBy(access) ?? ALL_KEYS;
+          const load = { reads: 0, writes: 0, writtenBytes };
+          this.#addTransfer({ database, range, load, ownBytes }, requester);
+          return null;
+        });
+      },
     };
   }
 
@@ -133,15 +173,24 @@ export class RequestSampler {
       second.busy = second.busy.filter(isOther);
       second.slow = second.slow.filter(isOther);
       second.clients = second.clients.filter(isOther);
+      second.transfers = second.transfers.filter(isOther);
     }
+  }
+
+  #addTransfer(
+    transfer: Omit<Transfer, "user" | "address">,
+    requester: Requester,
+  ): void {
+    const range = bounded(transfer.range);
+    const { transfers } = this.#seconds[0]!;
+    transfers.push({ ...transfer, range, ...clientOf(requester) });
   }
 
   #count(database: string, footprint: Footprint, requester: Requester): void {
     const { busy, clients } = this.#seconds[0]!;
-    const { user, from } = namesOf(requester);
     const writes = findIn(footprint, ifWrite) ? this.#distance : 0;
     const reads = this.#distance - writes;
-    clients.push({ database, user, address: withoutPort(from), reads, writes });
+    clients.push({ database, ...clientOf(requester), reads, writes });
     const writesByKey = new Map<Key, [Range, number]>();
     findIn(footprint, (access) => {
       const range = rangeUsedBy(access);
@@ -171,7 +220,7 @@ export class RequestSampler {
   #time(
     request: Pick<SlowOperation, "database" | "operation">,
     footprint: Footprint,
-  ): ReturnType<BeginSample> {
+  ): (arrivedMs?: number) => void {
     const startMs = performance.now();
     return (arrivedMs = startMs) => {
       const durationUs = Math.round(1000 * (performance.now() - arrivedMs));
@@ -213,19 +262,36 @@ export class RequestSampler {
   /** Adds up the samples whose keys a user may read, and the clients if it may know them. */
   *top(
     mayRead: (use: Use) => boolean,
-    { withClients = false } = {},
+    { withClients, sort }: { withClients: boolean; sort: TopOrder },
   ): Steps<Top> {
     const [keys, prefixes] = [new Sums<BusyKey>(), new Sums<BusyKey>()];
     const byClient = new Sums<BusyClient>();
     const slowest: SlowOperation[] = [];
-    for (const { busy, slow, clients } of [...this.#seconds]) {
-      if (withClients) clients.forEach((client) => byClient.addSample(client));
+    /** The rows for which a sample of a range counts: its key, and the prefixes of its start. */
+    function* rowsOf(range: Range): Generator<[Sums<BusyKey>, Key]> {
+      if (isOneKey(range)) yield [keys, range.start];
+      let key: Key | null = "";
+      for (let depth = 0; depth < PREFIX_DEPTH_MAX; depth++) {
+        if ((key = folderOf(range.start, key)) === null) return;
+        yield [prefixes, key];
+      }
+    }
+    for (const { busy, slow, clients, transfers } of [...this.#seconds]) {
+      if (withClients) {
+        for (const client of clients) byClient.addRequests(client);
+        for (const { database, user, address, load, ownBytes } of transfers) {
+          byClient.addBytes({ database, user, address, ...load }, ownBytes);
+        }
+      }
       for (const { range, ...counts } of busy.filter(mayRead)) {
-        if (isOneKey(range)) keys.addSample({ ...counts, key: range.start });
-        let key: Key | null = "";
-        for (let depth = 0; depth < PREFIX_DEPTH_MAX; depth++) {
-          if ((key = folderOf(range.start, key)) === null) break;
-          prefixes.addSample({ ...counts, key });
+        for (const [sums, key] of rowsOf(range)) {
+          sums.addRequests({ ...counts, key });
+        }
+      }
+      for (const transfer of transfers.filter(mayRead)) {
+        const { database, range, load, ownBytes } = transfer;
+        for (const [sums, key] of rowsOf(range)) {
+          sums.addBytes({ database, key, ...load }, ownBytes);
         }
       }
       for (const { range, ...request } of slow.filter(mayRead)) {
@@ -234,72 +300,48 @@ export class RequestSampler {
       yield;
     }
     return {
-      keys: keys.ranked().slice(0, NODE_ROWS),
-      prefixes: prefixes.ranked().slice(0, NODE_ROWS),
+      keys: keys.ranked(sort).slice(0, NODE_ROWS),
+      prefixes: prefixes.ranked(sort).slice(0, NODE_ROWS),
       slowest,
-      clients: byClient.ranked().slice(0, NODE_ROWS),
+      clients: byClient.ranked(sort).slice(0, NODE_ROWS),
+      hasBytes: true,
     };
   }
 }
 
-/** Joins the lists of all nodes. */
-export function joinTops(tops: readonly Top[]): Top {
-  const ranked = <Row extends Busy>(listOf: (top: Top) => readonly Row[]) => {
-    const sums = new Sums<Row>();
-    for (const row of tops.flatMap(listOf)) sums.add(row);
-    return sums.ranked();
-  };
-  // Leave out a prefix such as `users/` if all its requests are for a longer one, `users/ann/`.
-  const prefixes = ranked((top) => top.prefixes).filter((row, _, all) =>
-    !all.some((other) =>
-      other !== row && total(other) === total(row) &&
-      other.database === row.database && other.key.startsWith(row.key)
-    )
-  );
-  return {
-    keys: ranked((top) => top.keys).slice(0, ROWS),
-    clients: ranked((top) => top.clients).slice(0, ROWS),
-    prefixes: prefixes.slice(0, ROWS),
-    slowest: tops.flatMap(({ slowest }) => slowest)
-      .sort((a, b) => b.durationUs - a.durationUs).slice(0, ROWS),
-  };
+function emptySecond(): Second {
+  return { busy: [], slow: [], clients: [], transfers: [] };
 }
 
-type Busy = BusyKey | BusyClient;
-
-/** The reads and writes of each key, or of each client. */
-class Sums<Row extends Busy> {
-  readonly #rows = new Map<string, Row>();
-
-  add(row: Row): void {
-    const id = idOf(row);
-    const { reads = 0, writes = 0 } = this.#rows.get(id) ?? {};
-    const sum = { reads: reads + row.reads, writes: writes + row.writes };
-    this.#rows.set(id, { ...row, ...sum });
-  }
-
-  /**
-   * Adds a sample, which represents many requests. But the first sample of a key counts as one
-   * request: otherwise, a key that was used once and happened to be sampled would seem busy.
-   */
-  addSample(row: Row): void {
-    const once = { reads: Math.sign(row.reads), writes: Math.sign(row.writes) };
-    this.add(this.#rows.has(idOf(row)) ? row : { ...row, ...once });
-  }
-
-  /** The busiest first. */
-  ranked(): Row[] {
-    return [...this.#rows.values()].sort((a, b) => total(b) - total(a));
-  }
+function clientOf(requester: Requester): Pick<BusyClient, "user" | "address"> {
+  const { user, from } = namesOf(requester);
+  return { user, address: withoutPort(from) };
 }
 
-function idOf(row: Busy): string {
-  const name = "key" in row ? row.key : `${row.address} ${row.user}`;
-  return `${row.database} ${name}`;
+function bytesWrittenBy(access: Access): number {
+  if (access.type === "store") return access.key.length + access.valueBytes;
+  return access.type === "useQueue" ? access.addedBytes : 0;
 }
 
-function total({ reads, writes }: Busy): number {
-  return reads + writes;
+/**
+ * The keys for which the bytes of a response count. If the request reads several keys or ranges,
+ * it is their common prefix, because the size of a response doesn't tell which of them is large.
+ */
+function rangeReadBy(footprint: Footprint): Range {
+  const [first, ...others] = accessesOf(footprint)
+    .filter(({ type }) => type === "read" || type === "return")
+    .flatMap((access) => rangeOfAccess(access) ?? []);
+  if (first === undefined) return ALL_KEYS;
+  if (
+    others.every(({ start, end }) => start === first.start && end === first.end)
+  ) {
+    return first;
+  }
+  let prefix = first.start.slice(0, KEY_BYTES_MAX);
+  for (const { start } of others) {
+    while (!start.startsWith(prefix)) prefix = prefix.slice(0, -1);
+  }
+  return { start: prefix, end: prefixEnd(prefix) || null };
 }
 
 function ifWrite({ type }: Access): true | null {

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { format as formatBytes } from "@std/fmt/bytes";
 import { escaped, formatCount, listed } from "../../base/text.ts";
 import {
   Admin,
@@ -17,7 +18,7 @@ import { isOutage } from "../../client/transport/retry.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect } from "../connection.ts";
 import { shownKey } from "../denokv_text.ts";
-import { toggle } from "../flags.ts";
+import { choice, toggle } from "../flags.ts";
 import {
   CLEAR_SCREEN,
   dim,
@@ -35,26 +36,38 @@ import {
 const REFRESH_MS = 1000;
 /** The lines of a table besides its rows: the heading, and the time or an empty line above it. */
 const TABLE_FRAME_LINES = 2;
+const LOAD_HEADINGS = ["READS", "WRITES", "READ", "WRITTEN"];
 
 export const top = command({
   about: "show the busiest keys and the slowest requests",
   details: [
     "It covers the last 20 seconds of all nodes and databases, as far as you may read the keys. Under load, the numbers are estimated from samples.",
-    "Administrators also see the users and addresses that send the most requests.",
+    "READS and WRITES count requests. READ and WRITTEN count bytes, also those of watches and queues.",
+    "Administrators also see the busiest users and addresses.",
     "In a terminal, it refreshes every second until Ctrl-C. In a pipe, or with --json, it prints once.",
   ],
-  examples: ["dkv top --once"],
-  flags: { once: toggle("print once, also in a terminal"), ...CLIENT_FLAGS },
+  examples: ["dkv top --once", "dkv top --once --sort bytes"],
+  flags: {
+    sort: choice(
+      "ORDER",
+      "requests, bytes, read or written; default requests",
+      ["requests", "bytes", "read", "written"],
+    ),
+    once: toggle("print once, also in a terminal"),
+    ...CLIENT_FLAGS,
+  },
   async run(cli) {
     await using client = await connect(cli);
-    const query = (signal?: AbortSignal) => new Admin(client).top({ signal });
+    const { sort } = cli.flags;
+    const query = (signal?: AbortSignal) =>
+      new Admin(client).top({ sort, signal });
     const hasScreen = cli.out.isTerminal && !isDumbTerminal();
     if (hasScreen && !cli.flags.once && !cli.isJson) {
       return await refresh(cli.out, query);
     }
     const response = await query();
     const { keys, prefixes, slowest, clients, missingNodes } = response;
-    if (missingNodes.length > 0) note(`dkv: ${missingText(missingNodes)}`);
+    for (const gap of gapsOf(response)) note(`dkv: ${gap}`);
     await cli.print({
       keys: keys.map(jsonOf),
       prefixes: prefixes.map(jsonOf),
@@ -87,10 +100,7 @@ async function refresh(
 
 /** Cuts the tables to the height of the terminal, or the busiest keys would scroll out of sight. */
 function screenOf(response: Top): string {
-  const { missingNodes } = response;
-  const warning = missingNodes.length > 0
-    ? yellow(missingText(missingNodes))
-    : "";
+  const warning = yellow(gapsOf(response).join(". "));
   const height = terminalRows() - 1; // The cursor takes the last line.
   const tablesMax = Math.max(1, Math.floor(height / (TABLE_FRAME_LINES + 1)));
   const tables = tablesOf(response).slice(0, tablesMax);
@@ -102,19 +112,25 @@ function screenOf(response: Top): string {
   return `${warning}\n${joined(cut)}`;
 }
 
-function missingText(nodeIds: readonly string[]): string {
-  return `The requests of ${listed(nodeIds)} are missing`;
+/** Sentences about what the tables lack. */
+function gapsOf({ missingNodes, hasBytes }: Top): string[] {
+  const gaps: string[] = [];
+  if (missingNodes.length > 0) {
+    gaps.push(`The requests of ${listed(missingNodes)} are missing`);
+  }
+  if (!hasBytes) gaps.push("Bytes are unknown while a node runs dkv 0.3.0");
+  return gaps;
 }
 
 /** The lines of each table. */
 function tablesOf({ keys, prefixes, slowest, clients }: Top): string[][] {
   const tables = [
-    table(["READS", "WRITES", "DATABASE", "KEY"], keys.map(busyRow)),
-    table(["READS", "WRITES", "DATABASE", "PREFIX"], prefixes.map(busyRow)),
+    table([...LOAD_HEADINGS, "DATABASE", "KEY"], keys.map(busyRow)),
+    table([...LOAD_HEADINGS, "DATABASE", "PREFIX"], prefixes.map(busyRow)),
     table(["SLOWEST", "REQUEST", "DATABASE", "KEY"], slowest.map(slowRow)),
   ];
   if (clients.length === 0) return tables;
-  const headings = ["READS", "WRITES", "DATABASE", "ADDRESS", "USER"];
+  const headings = [...LOAD_HEADINGS, "DATABASE", "ADDRESS", "USER"];
   return [...tables, table(headings, clients.map(clientRow))];
 }
 
@@ -122,18 +138,20 @@ function joined(tables: readonly string[][]): string {
   return tables.map((lines) => lines.join("\n")).join("\n\n");
 }
 
-function clientRow(client: BusyClient): string[] {
-  const { reads, writes, database, address, user } = client;
-  return [
-    ...[reads, writes].map(formatCount),
-    database,
-    address,
-    escaped(user),
-  ];
+function loadCells(row: BusyKey | BusyClient): string[] {
+  const sizes = [row.readBytes, row.writtenBytes].map((bytes) =>
+    bytes === undefined ? "-" : formatBytes(bytes)
+  );
+  return [formatCount(row.reads), formatCount(row.writes), ...sizes];
 }
 
-function busyRow({ reads, writes, database, key }: BusyKey): string[] {
-  return [formatCount(reads), formatCount(writes), database, shownKey(key)];
+function clientRow(client: BusyClient): string[] {
+  const { database, address, user } = client;
+  return [...loadCells(client), database, address, escaped(user)];
+}
+
+function busyRow(row: BusyKey): string[] {
+  return [...loadCells(row), row.database, shownKey(row.key)];
 }
 
 function slowRow(request: SlowOperation): string[] {

@@ -23,6 +23,7 @@ import {
   checkArgument,
   checkOptions,
   checkPresent,
+  type OptionKinds,
 } from "../calls/arguments.ts";
 import { callOf, type Endpoints } from "../transport/endpoints.ts";
 import { openStream } from "./response_stream.ts";
@@ -32,6 +33,17 @@ export type Activity = Omit<api.ActivityResponse, "header">;
 
 /** The busiest keys, prefixes and clients, and the slowest requests, of the last 20 seconds. */
 export type Top = Omit<api.TopResponse, "header">;
+
+/** Options of {@linkcode ClusterAdmin.top}. */
+export interface TopOptions extends CallOptions {
+  /**
+   * What makes a key, a prefix or a client busy: its `requests`, the bytes `read`, the bytes
+   * `written`, or all its `bytes`. Default: `requests`.
+   */
+  readonly sort?: "requests" | "bytes" | "read" | "written" | undefined;
+}
+
+const TOP_OPTIONS: OptionKinds<TopOptions> = { ...CALL_OPTIONS, sort: "load" };
 
 /** The settings that a new or moved member needs to start. */
 export type JoinSettings = Omit<api.ChangeMembersResponse, "header">;
@@ -161,15 +173,25 @@ export class ClusterAdmin {
     );
   }
 
-  /** Returns where the load of all nodes comes from, as far as the user may read the keys. */
-  async top(options: CallOptions = {}): Promise<Top> {
-    checkOptions(options, CALL_OPTIONS);
-    const request = { onlyThisNode: false };
+  /**
+   * Returns where the load of all nodes comes from, as far as the user may read the keys. While a
+   * node runs dkv 0.3.0, `hasBytes` is false, and the rows lack `readBytes` and `writtenBytes`.
+   *
+   * @throws {DkvError} UPGRADE_REQUIRED if `sort` needs bytes, and a node counts none
+   */
+  async top(options: TopOptions = {}): Promise<Top> {
+    checkOptions(options, TOP_OPTIONS);
+    const { sort = "requests", ...limits } = options;
     const { header: _, ...top } = await this.#endpoints.call(
       CLUSTER_TOP,
-      request,
-      options,
+      { onlyThisNode: false, sort },
+      limits,
     );
+    if (sort !== "requests" && !top.hasBytes) {
+      const text =
+        "Cannot sort by bytes: a node runs dkv 0.3.0, which counts none";
+      throw new DkvError("UPGRADE_REQUIRED", text);
+    }
     return top;
   }
 

@@ -162,6 +162,7 @@ const KINDS = {
   function: oneOf("add", "min", "max", "append", "keep", "set"),
   state: oneOf("ready", "blocked", "delayed", "running", "dead", "completed"),
   part: oneOf("value", "progress", "result"),
+  load: oneOf("requests", "bytes", "read", "written"),
   encoding: oneOf("decimal", "uint64le"),
 } as const satisfies Readonly<Record<string, KindCheck>>;
 

@@ -9573,41 +9573,75 @@ export function writeActivityEvent(writer: pb.Writer, message: ActivityEvent): v
 export interface TopRequest {
   /** Return longer lists, of only the node that receives the request. */
   readonly onlyThisNode: boolean;
+  /** What makes a key, a prefix or a client busy. */
+  readonly sort: TopRequestSort;
 }
 
 export function readTopRequest(reader: pb.Reader): TopRequest {
   let $onlyThisNode: TopRequest["onlyThisNode"] = false;
+  let $sort: TopRequest["sort"] = "requests";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
         $onlyThisNode = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 1);
+      case 16: {
+        $sort = readTopRequestSort(reader);
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
     }
   }
-  return { onlyThisNode: $onlyThisNode };
+  return { onlyThisNode: $onlyThisNode, sort: $sort };
 }
 
 export function writeTopRequest(writer: pb.Writer, message: TopRequest): void {
   if (message.onlyThisNode !== false) {
     writer.boolean(1, message.onlyThisNode);
   }
+  if (message.sort !== "requests") {
+    writer.int64(2, numberOfTopRequestSort(message.sort));
+  }
+}
+
+export type TopRequestSort = "requests" | "bytes" | "read" | "written";
+
+export function readTopRequestSort(reader: pb.Reader): TopRequestSort {
+  const number = reader.int64();
+  if (number === 0) return "requests";
+  if (number === 1) return "bytes";
+  if (number === 2) return "read";
+  if (number === 3) return "written";
+  throw reader.malformed(`unknown sort ${number}`);
+}
+
+export function numberOfTopRequestSort(name: TopRequestSort): number {
+  if (name === "requests") return 0;
+  if (name === "bytes") return 1;
+  if (name === "read") return 2;
+  if (name === "written") return 3;
+  throw new RangeError(`Unknown sort: ${name}`);
 }
 
 /** Each list has up to ten rows, the busiest or slowest first. */
 export interface TopResponse {
   readonly header?: Header | undefined;
-  /** The keys with the most requests. */
+  /** The busiest keys. */
   readonly keys: readonly (BusyKey)[];
-  /** The folders with the most requests, as in `Browse`, up to the fourth level. */
+  /** The busiest folders, as in `Browse`, up to the fourth level. */
   readonly prefixes: readonly (BusyKey)[];
   /** The slowest among the sampled requests and all requests with a range or a large value. */
   readonly slowest: readonly (SlowOperation)[];
   /** The nodes that didn't respond, whose requests are missing. */
   readonly missingNodes: readonly (string)[];
-  /** The users and addresses with the most requests. Empty unless the user has the role root. */
+  /** The busiest users and addresses. Empty unless the user has the role root. */
   readonly clients: readonly (BusyClient)[];
+  /**
+   * False if a node of dkv 0.3.0, which counts no bytes, has responded. No row has bytes then, and
+   * the lists are sorted by requests.
+   */
+  readonly hasBytes: boolean;
 }
 
 export function readTopResponse(reader: pb.Reader): TopResponse {
@@ -9617,6 +9651,7 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
   const $slowest: TopResponse["slowest"][number][] = [];
   const $missingNodes: TopResponse["missingNodes"][number][] = [];
   const $clients: TopResponse["clients"][number][] = [];
+  let $hasBytes: TopResponse["hasBytes"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9648,10 +9683,14 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
         $clients.push(reader.message(readBusyClient));
         break;
       }
-      default: reader.skipUnknown(tag, 6);
+      case 56: {
+        $hasBytes = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
     }
   }
-  return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes, clients: $clients };
+  return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes, clients: $clients, hasBytes: $hasBytes };
 }
 
 export function writeTopResponse(writer: pb.Writer, message: TopResponse): void {
@@ -9683,9 +9722,12 @@ export function writeTopResponse(writer: pb.Writer, message: TopResponse): void 
     writeBusyClient(writer, element);
     writer.close(opened);
   }
+  if (message.hasBytes !== false) {
+    writer.boolean(7, message.hasBytes);
+  }
 }
 
-/** The estimated number of requests for a key or prefix. */
+/** The estimated load of a key or prefix. */
 export interface BusyKey {
   /** The name of the database, without the number of a shard. */
   readonly database: string;
@@ -9695,6 +9737,10 @@ export interface BusyKey {
   readonly reads: number;
   /** Requests that may change it. */
   readonly writes: number;
+  /** The size of the entries, events and messages that clients got. See `TopResponse.has_bytes`. */
+  readonly readBytes?: number | undefined;
+  /** The size of the keys, values and messages in the writes, also in refused ones. */
+  readonly writtenBytes?: number | undefined;
 }
 
 export function readBusyKey(reader: pb.Reader): BusyKey {
@@ -9702,6 +9748,8 @@ export function readBusyKey(reader: pb.Reader): BusyKey {
   let $key: BusyKey["key"] = "";
   let $reads: BusyKey["reads"] = 0;
   let $writes: BusyKey["writes"] = 0;
+  let $readBytes: BusyKey["readBytes"];
+  let $writtenBytes: BusyKey["writtenBytes"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9720,10 +9768,18 @@ export function readBusyKey(reader: pb.Reader): BusyKey {
         $writes = reader.int64("writes");
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 40: {
+        $readBytes = reader.int64("readBytes");
+        break;
+      }
+      case 48: {
+        $writtenBytes = reader.int64("writtenBytes");
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { database: $database, key: $key, reads: $reads, writes: $writes };
+  return { database: $database, key: $key, reads: $reads, writes: $writes, readBytes: $readBytes, writtenBytes: $writtenBytes };
 }
 
 export function writeBusyKey(writer: pb.Writer, message: BusyKey): void {
@@ -9739,9 +9795,15 @@ export function writeBusyKey(writer: pb.Writer, message: BusyKey): void {
   if (message.writes !== 0) {
     writer.int64(4, message.writes);
   }
+  if (message.readBytes !== undefined) {
+    writer.int64(5, message.readBytes);
+  }
+  if (message.writtenBytes !== undefined) {
+    writer.int64(6, message.writtenBytes);
+  }
 }
 
-/** The estimated number of requests that one user has sent from one address to one database. */
+/** The estimated load that one user has caused from one address in one database. */
 export interface BusyClient {
   /** The name of the database, without the number of a shard. */
   readonly database: string;
@@ -9753,6 +9815,12 @@ export interface BusyClient {
   readonly reads: number;
   /** Requests that may change keys or messages. */
   readonly writes: number;
+  /**
+   * The size of the entries, events and messages that the user got. See `TopResponse.has_bytes`.
+   */
+  readonly readBytes?: number | undefined;
+  /** The size of the keys, values and messages in the writes, also in refused ones. */
+  readonly writtenBytes?: number | undefined;
 }
 
 export function readBusyClient(reader: pb.Reader): BusyClient {
@@ -9761,6 +9829,8 @@ export function readBusyClient(reader: pb.Reader): BusyClient {
   let $address: BusyClient["address"] = "";
   let $reads: BusyClient["reads"] = 0;
   let $writes: BusyClient["writes"] = 0;
+  let $readBytes: BusyClient["readBytes"];
+  let $writtenBytes: BusyClient["writtenBytes"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9783,10 +9853,18 @@ export function readBusyClient(reader: pb.Reader): BusyClient {
         $writes = reader.int64("writes");
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $readBytes = reader.int64("readBytes");
+        break;
+      }
+      case 56: {
+        $writtenBytes = reader.int64("writtenBytes");
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
     }
   }
-  return { database: $database, user: $user, address: $address, reads: $reads, writes: $writes };
+  return { database: $database, user: $user, address: $address, reads: $reads, writes: $writes, readBytes: $readBytes, writtenBytes: $writtenBytes };
 }
 
 export function writeBusyClient(writer: pb.Writer, message: BusyClient): void {
@@ -9804,6 +9882,12 @@ export function writeBusyClient(writer: pb.Writer, message: BusyClient): void {
   }
   if (message.writes !== 0) {
     writer.int64(5, message.writes);
+  }
+  if (message.readBytes !== undefined) {
+    writer.int64(6, message.readBytes);
+  }
+  if (message.writtenBytes !== undefined) {
+    writer.int64(7, message.writtenBytes);
   }
 }
 

@@ -8344,27 +8344,47 @@ export function readActivityEvent(reader: pb.Reader): ActivityEvent {
 export interface TopRequest {
   /** Return longer lists, of only the node that receives the request. */
   readonly onlyThisNode: boolean;
+  /** What makes a key, a prefix or a client busy. */
+  readonly sort: TopRequestSort;
 }
 
 export function writeTopRequest(writer: pb.Writer, message: TopRequest): void {
   if (message.onlyThisNode !== false) {
     writer.boolean(1, message.onlyThisNode);
   }
+  if (message.sort !== "requests") {
+    writer.int64(2, numberOfTopRequestSort(message.sort));
+  }
+}
+
+export type TopRequestSort = "requests" | "bytes" | "read" | "written";
+
+export function numberOfTopRequestSort(name: TopRequestSort): number {
+  if (name === "requests") return 0;
+  if (name === "bytes") return 1;
+  if (name === "read") return 2;
+  if (name === "written") return 3;
+  throw new RangeError(`Unknown sort: ${name}`);
 }
 
 /** Each list has up to ten rows, the busiest or slowest first. */
 export interface TopResponse {
   readonly header: Header | null;
-  /** The keys with the most requests. */
+  /** The busiest keys. */
   readonly keys: readonly (BusyKey)[];
-  /** The folders with the most requests, as in `Browse`, up to the fourth level. */
+  /** The busiest folders, as in `Browse`, up to the fourth level. */
   readonly prefixes: readonly (BusyKey)[];
   /** The slowest among the sampled requests and all requests with a range or a large value. */
   readonly slowest: readonly (SlowOperation)[];
   /** The nodes that didn't respond, whose requests are missing. */
   readonly missingNodes: readonly (string)[];
-  /** The users and addresses with the most requests. Empty unless the user has the role root. */
+  /** The busiest users and addresses. Empty unless the user has the role root. */
   readonly clients: readonly (BusyClient)[];
+  /**
+   * False if a node of dkv 0.3.0, which counts no bytes, has responded. No row has bytes then, and
+   * the lists are sorted by requests.
+   */
+  readonly hasBytes: boolean;
 }
 
 export function readTopResponse(reader: pb.Reader): TopResponse {
@@ -8374,6 +8394,7 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
   const $slowest: TopResponse["slowest"][number][] = [];
   const $missingNodes: TopResponse["missingNodes"][number][] = [];
   const $clients: TopResponse["clients"][number][] = [];
+  let $hasBytes: TopResponse["hasBytes"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8405,13 +8426,17 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
         $clients.push(reader.message(readBusyClient));
         break;
       }
-      default: reader.skipUnknown(tag, 6);
+      case 56: {
+        $hasBytes = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
     }
   }
-  return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes, clients: $clients };
+  return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes, clients: $clients, hasBytes: $hasBytes };
 }
 
-/** The estimated number of requests for a key or prefix. */
+/** The estimated load of a key or prefix. */
 export interface BusyKey {
   /** The name of the database, without the number of a shard. */
   readonly database: string;
@@ -8421,6 +8446,10 @@ export interface BusyKey {
   readonly reads: number;
   /** Requests that may change it. */
   readonly writes: number;
+  /** The size of the entries, events and messages that clients got. See `TopResponse.has_bytes`. */
+  readonly readBytes?: number | undefined;
+  /** The size of the keys, values and messages in the writes, also in refused ones. */
+  readonly writtenBytes?: number | undefined;
 }
 
 export function readBusyKey(reader: pb.Reader): BusyKey {
@@ -8428,6 +8457,8 @@ export function readBusyKey(reader: pb.Reader): BusyKey {
   let $key: BusyKey["key"] = pb.NO_BYTES;
   let $reads: BusyKey["reads"] = 0;
   let $writes: BusyKey["writes"] = 0;
+  let $readBytes: BusyKey["readBytes"];
+  let $writtenBytes: BusyKey["writtenBytes"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8446,13 +8477,21 @@ export function readBusyKey(reader: pb.Reader): BusyKey {
         $writes = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 40: {
+        $readBytes = reader.int64();
+        break;
+      }
+      case 48: {
+        $writtenBytes = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { database: $database, key: $key, reads: $reads, writes: $writes };
+  return { database: $database, key: $key, reads: $reads, writes: $writes, readBytes: $readBytes, writtenBytes: $writtenBytes };
 }
 
-/** The estimated number of requests that one user has sent from one address to one database. */
+/** The estimated load that one user has caused from one address in one database. */
 export interface BusyClient {
   /** The name of the database, without the number of a shard. */
   readonly database: string;
@@ -8464,6 +8503,12 @@ export interface BusyClient {
   readonly reads: number;
   /** Requests that may change keys or messages. */
   readonly writes: number;
+  /**
+   * The size of the entries, events and messages that the user got. See `TopResponse.has_bytes`.
+   */
+  readonly readBytes?: number | undefined;
+  /** The size of the keys, values and messages in the writes, also in refused ones. */
+  readonly writtenBytes?: number | undefined;
 }
 
 export function readBusyClient(reader: pb.Reader): BusyClient {
@@ -8472,6 +8517,8 @@ export function readBusyClient(reader: pb.Reader): BusyClient {
   let $address: BusyClient["address"] = "";
   let $reads: BusyClient["reads"] = 0;
   let $writes: BusyClient["writes"] = 0;
+  let $readBytes: BusyClient["readBytes"];
+  let $writtenBytes: BusyClient["writtenBytes"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8494,10 +8541,18 @@ export function readBusyClient(reader: pb.Reader): BusyClient {
         $writes = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $readBytes = reader.int64();
+        break;
+      }
+      case 56: {
+        $writtenBytes = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
     }
   }
-  return { database: $database, user: $user, address: $address, reads: $reads, writes: $writes };
+  return { database: $database, user: $user, address: $address, reads: $reads, writes: $writes, readBytes: $readBytes, writtenBytes: $writtenBytes };
 }
 
 export interface SlowOperation {

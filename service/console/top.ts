@@ -5,15 +5,35 @@
  */
 
 import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
 import { toLatin1 } from "../../base/latin1.ts";
 import { formatCount, listed, printable } from "../../base/text.ts";
-import type { BusyKey } from "../../client/admin.ts";
+import type { BusyKey, TopOptions } from "../../client/admin.ts";
 import { node } from "./api.ts";
 import { href } from "./location.ts";
-import { card, columns, grid, note, tags, useLoad, when } from "./view.ts";
-import { latencyText } from "./units.ts";
+import {
+  card,
+  columns,
+  grid,
+  labeled,
+  note,
+  tags,
+  useLoad,
+  when,
+} from "./view.ts";
+import { latencyText, sizeText } from "./units.ts";
 
-const { a, code } = tags;
+const { a, code, div, option, select } = tags;
+
+type Sort = NonNullable<TopOptions["sort"]>;
+
+const SORT_NAMES: Readonly<Record<Sort, string>> = {
+  requests: "Requests",
+  bytes: "Bytes",
+  read: "Bytes read",
+  written: "Bytes written",
+};
+const LOAD_HEADINGS = ["#Reads", "#Writes", "#Read", "#Written"];
 
 const NONE = { none: "No requests in the last 20 seconds." };
 
@@ -22,8 +42,8 @@ const NONE = { none: "No requests in the last 20 seconds." };
  * that decodes Deno KV keys is loaded only if such keys occur, because it would add a tenth to the
  * download of the first page.
  */
-async function loadTop(signal: AbortSignal) {
-  const top = await node.cluster.top({ signal });
+async function loadTop(sort: Sort, signal: AbortSignal) {
+  const top = await node.cluster.top({ sort, signal });
   const rows = [...top.keys, ...top.prefixes, ...top.slowest];
   const hasDenoKv = rows.some(({ key }) => toLatin1(key).startsWith("denokv/"));
   const display = hasDenoKv ? await import("./display.ts") : null;
@@ -33,35 +53,63 @@ async function loadTop(signal: AbortSignal) {
 }
 
 export function Top(): ComponentChildren {
-  const loaded = useLoad(loadTop, [], { everyMs: 3000 });
-  return when(loaded, ({ keys, prefixes, slowest, missingNodes, nameOf }) => {
-    const scope = note(
-      missingNodes.length > 0
-        ? `Last 20 s, without ${listed(missingNodes)}`
-        : "Last 20 s, estimated from samples",
-    );
-    const busy = (kind: "Key" | "Prefix", rows: readonly BusyKey[]) => {
-      const cells = rows.map(({ key, database, reads, writes }) => {
-        const place = {
-          database,
-          [kind === "Key" ? "key" : "folder"]: toLatin1(key),
-        };
-        const link = a({ href: href("keys", place) }, code(null, nameOf(key)));
-        return [link, database, formatCount(reads), formatCount(writes)];
-      });
-      return grid([kind, "Database", "#Reads", "#Writes"], cells, NONE);
-    };
-    const slow = slowest.map(({ key, database, operation, durationUs }) => {
-      const name = code(null, nameOf(key) || "–");
-      return [name, database, operation, latencyText(durationUs)];
-    });
-    const headings = ["Key", "Database", "Request", "#Duration"];
-    return [
-      columns(
-        card("Busiest keys", scope, busy("Key", keys)),
-        card("Busiest prefixes", scope, busy("Prefix", prefixes)),
-      ),
-      card("Slowest requests", scope, grid(headings, slow, NONE)),
-    ];
+  const [sort, setSort] = useState<Sort>("requests");
+  const loaded = useLoad((signal) => loadTop(sort, signal), [sort], {
+    everyMs: 3000,
   });
+  const onChange = ({ target }: Event) =>
+    setSort((target as HTMLSelectElement).value as Sort);
+  const options = Object.entries(SORT_NAMES).map(([value, name]) =>
+    option({ value }, name)
+  );
+  // The choice stays outside the lists, so that it remains usable if the nodes refuse an order.
+  const choice = labeled(
+    "Busiest by",
+    select({ value: sort, onChange }, options),
+  );
+  const lists = when(
+    loaded,
+    ({ keys, prefixes, slowest, missingNodes, nameOf }) => {
+      const scope = note(
+        missingNodes.length > 0
+          ? `Last 20 s, without ${listed(missingNodes)}`
+          : "Last 20 s, estimated from samples",
+      );
+      const busy = (kind: "Key" | "Prefix", rows: readonly BusyKey[]) => {
+        const cells = rows.map((row) => {
+          const { key, database } = row;
+          const place = {
+            database,
+            [kind === "Key" ? "key" : "folder"]: toLatin1(key),
+          };
+          const link = a(
+            { href: href("keys", place) },
+            code(null, nameOf(key)),
+          );
+          return [link, database, ...loadCells(row)];
+        });
+        return grid([kind, "Database", ...LOAD_HEADINGS], cells, NONE);
+      };
+      const slow = slowest.map(({ key, database, operation, durationUs }) => {
+        const name = code(null, nameOf(key) || "–");
+        return [name, database, operation, latencyText(durationUs)];
+      });
+      const headings = ["Key", "Database", "Request", "#Duration"];
+      return [
+        columns(
+          card("Busiest keys", scope, busy("Key", keys)),
+          card("Busiest prefixes", scope, busy("Prefix", prefixes)),
+        ),
+        card("Slowest requests", scope, grid(headings, slow, NONE)),
+      ];
+    },
+  );
+  return [div({ class: "tools" }, choice), lists];
+}
+
+function loadCells(row: BusyKey): string[] {
+  const sizes = [row.readBytes, row.writtenBytes].map((bytes) =>
+    bytes === undefined ? "–" : sizeText(bytes)
+  );
+  return [formatCount(row.reads), formatCount(row.writes), ...sizes];
 }

@@ -13,6 +13,7 @@ import { writeWatchOutput } from "../../proto/generated/kvconnect.ts";
 import { type DataCall, fromEntry } from "./convert.ts";
 import type { BodySource } from "../server/http_routes.ts";
 import { rangeOf } from "../../store/range.ts";
+import { entryBytes } from "../../store/result.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
 
 /** An empty frame is sent after this time without changes. */
@@ -98,7 +99,11 @@ export class KeysWatch implements BodySource {
     const keys = this.#keys.map((key) => {
       // An expired key stays in the frames until the log deletes it. If it were hidden before, and
       // a renewal were applied afterwards, no event would tell the client that the key is back.
-      const entry = service.gate.get(keyAccess(key), { caller });
+      const access = keyAccess(key);
+      const entry = service.gate.get(access, { caller });
+      if (entry !== null) {
+        service.reads.countSent(entryBytes(entry), access, this.#options);
+      }
       const entryIfChanged = entry && fromEntry(entry, database);
       return { changed: true, entryIfChanged };
     });

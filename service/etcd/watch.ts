@@ -252,7 +252,10 @@ class EtcdWatchStream {
   }
 
   #open(watchId: WatchId, request: etcd.WatchCreateRequest, range: Range) {
-    return this.#context.service.watch({
+    const { service } = this.#context;
+    const access = { type: "read", range } as const;
+    const requester = { caller: this.#caller, reader: this.#call };
+    return service.watch({
       caller: this.#caller,
       range,
       fromRevision: request.startRevision,
@@ -263,6 +266,9 @@ class EtcdWatchStream {
       deliver: (events, through) => {
         const entry = this.#watches.get(watchId)!;
         if (!this.#writer.deliver(entry, events, through)) return false;
+        // The parts of a large revision come twice, and the first pass only measures them.
+        const isSent = entry.large?.isMeasured ?? true;
+        if (isSent) service.reads.countEvents(events, access, requester);
         entry.isQuiet = false;
         const last = events.at(-1);
         if (last !== undefined) entry.resumeRevision = last.modRevision + 1;
@@ -274,7 +280,7 @@ class EtcdWatchStream {
         // its client would resume at a revision that has been compacted.
         const { resumeRevision } = this.#watches.get(watchId)!;
         const isNeeded = request.progressNotify ||
-          this.#context.service.hasOutlivedHistory(range, resumeRevision);
+          service.hasOutlivedHistory(range, resumeRevision);
         if (isNeeded) this.#reportProgress(watchId, revision);
       },
       isPatient: !this.#requiresLeader,

@@ -32,7 +32,7 @@ import {
 } from "../../proto/generated/kvstore.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { type MemberInfo, refuse } from "../membership.ts";
-import { joinTops, type Top } from "../top.ts";
+import { joinTops, type Top, type TopOrder } from "../top_lists.ts";
 import { DATABASE_ID_HEADER } from "../server/call.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
 import type { CallProxy, OwnCall } from "../server/proxy.ts";
@@ -116,24 +116,24 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
 
   Verify: (_, { admin }, options) => admin.startVerification(options),
 
-  async Top({ onlyThisNode }, context, options) {
+  async Top({ onlyThisNode, sort }, context, options) {
     const { admin, service, sampler, nodeId } = context;
     const { caller } = options;
     const members = await admin.members({ ...options, allowStale: true });
     const access = { type: "administer", action: "see the clients" } as const;
     const withClients = admin.admission.isAllowed(access, caller);
     const steps = () =>
-      sampler.top((use) => admin.mayRead(caller, use), { withClients });
+      sampler.top((use) => admin.mayRead(caller, use), { withClients, sort });
     const own = await service.readQueue.runSteps(steps, options);
     if (onlyThisNode) return { ...own, missingNodes: [] };
     const others = members.filter((member) =>
       member.isStarted && member.nodeId !== nodeId
     );
     const tops = await Promise.all(
-      others.map((member) => topOf(member, { ...context, caller })),
+      others.map((member) => topOf(member, { ...context, caller, sort })),
     );
     return {
-      ...joinTops([own, ...tops.filter((top) => top !== null)]),
+      ...joinTops([own, ...tops.filter((top) => top !== null)], sort),
       missingNodes: others.flatMap((member, at) =>
         tops[at] ? [] : member.nodeId
       ),
@@ -193,14 +193,16 @@ export async function* relayBackup(
 /** Asks another node for its samples, with the permissions of the caller. Null if that fails. */
 async function topOf(
   { nodeId, address }: MemberInfo,
-  { admin, proxy, caller }: Context & Pick<CallOptions, "caller">,
+  { admin, proxy, caller, sort }: Context & Pick<CallOptions, "caller"> & {
+    sort: TopOrder;
+  },
 ): Promise<Top | null> {
   if (address === null) return null;
   const responses = proxy.stream(CLUSTER_METHODS.Top.path, {
     ...admin.authentication.credentialsOf(caller),
     nodeId,
     address,
-    message: encode(writeTopRequest, { onlyThisNode: true }),
+    message: encode(writeTopRequest, { onlyThisNode: true, sort }),
   });
   let top: Top | null = null;
   const write = (data: Uint8Array) => {

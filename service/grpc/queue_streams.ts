@@ -27,7 +27,7 @@ const RESPONSE_BYTES = 256 * 1024;
 /** What the streams need from the service of their database. */
 type StreamService = Pick<
   KeyValueService,
-  "admit" | "gate" | "readQueue" | "replica" | "watch" | "write"
+  "admit" | "gate" | "readQueue" | "reads" | "replica" | "watch" | "write"
 >;
 
 /** A call of a stream, and the queue that it names. */
@@ -197,6 +197,12 @@ function hasEnded({ state }: api.QueueMessage): boolean {
   return state === "completed" || state === "dead";
 }
 
+/** What a stream has read from a queue for its client. */
+interface News {
+  readonly messages: readonly api.QueueMessage[];
+  readonly progress?: Uint8Array | undefined;
+}
+
 /** Lets a stream wait until there may be something new for it in a queue, or until it must end. */
 class QueueChanges implements Disposable {
   readonly #target: QueueCall;
@@ -280,18 +286,22 @@ class QueueChanges implements Disposable {
   }
 
   /** Reads messages as soon as the client has taken enough of its earlier responses. */
-  read<Result extends { readonly messages: readonly api.QueueMessage[] }>(
+  read<Result extends News>(
     read: (views: Views) => Result,
   ): Promise<Result> {
-    const { service, queue, call: { reader } } = this.#target;
+    const { service, queue, call } = this.#target;
+    const access = readQueue(queue);
     return service.readQueue.run(() => {
       this.#isStale = false;
       using views = this.openViews();
-      views.check(readQueue(queue));
-      return read(views);
+      views.check(access);
+      const news = read(views);
+      const bytes = bytesOf(news.messages) + (news.progress?.length ?? 0);
+      service.reads.countSent(bytes, access, call);
+      return news;
     }, {
       kind: "push",
-      reader,
+      reader: call.reader,
       timeoutMs: Infinity,
       bytesOf: ({ messages }) => bytesOf(messages),
     });

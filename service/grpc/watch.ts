@@ -87,6 +87,7 @@ class WatchStream {
   readonly #writer: ResponseWriter<WatchResponse>;
   readonly #watches = new Map<WatchId, StreamWatch>();
   readonly #caller: Caller;
+  readonly #call: Call;
   readonly #begin: () => () => void;
   /** Ends the call. Null as long as the client can create further watches. */
   #onLastWatchEnded: ((cause: DkvError | null) => void) | null = null;
@@ -94,6 +95,7 @@ class WatchStream {
   constructor(call: Call, context: Context, caller: Caller) {
     this.#begin = limitInFlight(call);
     this.#caller = caller;
+    this.#call = call;
     this.#context = context;
     this.#writer = new ResponseWriter(
       call,
@@ -138,6 +140,7 @@ class WatchStream {
     const caughtUp = () => {
       if (request.andConfirm) queueMicrotask(() => this.confirm(watchId));
     };
+    const requester = { caller, reader: this.#call };
     const watch = service.watch({
       ...request,
       caller,
@@ -145,7 +148,11 @@ class WatchStream {
       fromRevision,
       skip: request.skipEvents,
       hasRoom: () => this.#writer.hasRoom,
-      deliver: (events, through) => this.#deliver(watchId, events, through),
+      deliver: (events, through) => {
+        if (!this.#deliver(watchId, events, through)) return false;
+        service.reads.countEvents(events, access, requester);
+        return true;
+      },
       progressed,
       checkpoint: progressed,
       caughtUp,

@@ -57,7 +57,7 @@ export function servicesOf(
     users: null,
     bytes: () => 0,
     isDiskExhausted: () => false,
-    sample: () => null,
+    sampler: { begin: () => null, countRead() {}, countWritten() {} },
     timeZones: () => BUILT_IN_ZONES,
     readQueue: new ReadQueue(new NodeResources()),
   });

@@ -8,20 +8,25 @@ import {
   ownerOf,
   rangeOfShard,
 } from "../../proto/formats/shard_layout.ts";
-import { joinTops, RequestSampler } from "../../service/top.ts";
+import { RequestSampler } from "../../service/top.ts";
+import { joinTops, type TopOrder } from "../../service/top_lists.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
+import { all } from "../../store/footprint.ts";
 import { rangeOf } from "../../store/range.ts";
 import { clusterTest } from "../harness/cluster.ts";
 import { endpoints, run } from "../harness/dkv.ts";
 
 const ANYONE = { caller: ANONYMOUS };
 const read = (key: string) => ({ type: "read", range: rangeOf(key) } as const);
-const topOf = (sampler: RequestSampler) =>
-  joinTops([allSteps(sampler.top(() => true, { withClients: true }))]);
+const topOf = (sampler: RequestSampler, sort: TopOrder = "requests") =>
+  joinTops(
+    [allSteps(sampler.top(() => true, { withClients: true, sort }))],
+    sort,
+  );
 
 Deno.test("top: few samples of many requests find the busy keys, until they are old", () => {
   const sampler = new RequestSampler();
-  const sample = sampler.of("shop");
+  const sample = sampler.of("shop").begin;
   let timed = 0;
   for (let second = 0; second < 20; second++) {
     sampler.tick();
@@ -53,23 +58,98 @@ Deno.test("top: few samples of many requests find the busy keys, until they are 
     prefixes: [],
     slowest: [],
     clients: [],
+    hasBytes: true,
   });
 });
 
 Deno.test("top: under load, it times every range, and keeps only the start of a long key", () => {
   const sampler = new RequestSampler();
-  const sample = sampler.of("shop");
+  const sample = sampler.of("shop").begin;
   for (let at = 0; at < 20_000; at++) sample("get", read("a"), ANYONE);
   const start = "x".repeat(100_000);
   sample("list", { type: "read", range: { start, end: null } }, ANYONE)!();
   assertEquals(topOf(sampler).slowest[0]?.key, start.slice(0, 512));
+  sampler.of("shop").countRead(100, read("a"), ANYONE);
   sampler.forget("shop");
   assertEquals(topOf(sampler), {
     keys: [],
     prefixes: [],
     slowest: [],
     clients: [],
+    hasBytes: true,
   });
+});
+
+Deno.test("top: one large transfer is found among a million small ones, in each order", () => {
+  const sampler = new RequestSampler();
+  const shop = sampler.of("shop");
+  const store = (key: string, valueBytes: number) =>
+    ({ type: "store", key, valueBytes, lease: 0n }) as const;
+  const as = (name: string) => ({
+    caller: { type: "user", name, credential: 1 } as const,
+  });
+  // There are more busy keys and clients than a node reports.
+  const small = Array.from({ length: 200 }, (_, at) => ({
+    access: read(`small${at}/key`),
+    requester: as(`web${at}`),
+  }));
+  for (let second = 0; second < 10; second++) {
+    sampler.tick();
+    for (let at = 0; at < 100_000; at++) {
+      const { access, requester } = small[at % small.length]!;
+      shop.begin("get", access, requester);
+      shop.countRead(100, access, requester);
+    }
+  }
+  shop.countRead(50e6, read("large/read"), as("report"));
+  shop.countWritten(
+    store("large/put", 1000 - "large/put".length),
+    as("import"),
+  );
+  for (const sort of ["bytes", "read"] as const) {
+    const { keys: [key], prefixes: [prefix], clients: [client] } = topOf(
+      sampler,
+      sort,
+    );
+    assertEquals([key?.key, prefix?.key, client?.user], [
+      "large/read",
+      "large/",
+      "report",
+    ]);
+    assertEquals(client?.readBytes, 50e6);
+  }
+  const [writer] = topOf(sampler, "written").clients;
+  assertEquals([writer?.user, writer?.writtenBytes], ["import", 1000]);
+  assertMatch(topOf(sampler).clients[0]!.user, /^web/);
+});
+
+Deno.test("top: the bytes of a read of several keys count for their common prefix", () => {
+  const sampler = new RequestSampler();
+  const footprint = all(read("users/ann/cart"), read("users/bob/cart"));
+  sampler.of("shop").countRead(500, footprint, ANYONE);
+  const { keys, prefixes } = topOf(sampler);
+  assertEquals(keys, []);
+  assertEquals(prefixes.map((row) => [row.key, row.readBytes]), [[
+    "users/",
+    500,
+  ]]);
+});
+
+Deno.test("top: if one node counts no bytes, no row has any", () => {
+  const row = { database: "shop", key: "a", reads: 1, writes: 0 };
+  const lists = { prefixes: [], slowest: [], clients: [] };
+  const watched = { ...row, key: "b", reads: 0, readBytes: 900 };
+  const { keys, hasBytes } = joinTops([
+    { ...lists, keys: [watched, { ...row, readBytes: 100 }], hasBytes: true },
+    { ...lists, keys: [row], hasBytes: false },
+  ], "bytes");
+  assertEquals(hasBytes, false);
+  assertEquals(keys, [{
+    ...row,
+    reads: 2,
+    readBytes: undefined,
+    writtenBytes: undefined,
+  }]);
 });
 
 clusterTest(
@@ -112,12 +192,12 @@ clusterTest(
       rows.map(({ database, key, writes = "" }) =>
         `${database} ${key} ${writes}`.trim()
       ).sort();
-    const [all, own] = await Promise.all(
+    const [every, own] = await Promise.all(
       ["root", "ann"].map(async (user) =>
         JSON.parse(await dkv(`top --json --user ${user}`))
       ),
     );
-    assertEquals(rowsOf(all.keys), [
+    assertEquals(rowsOf(every.keys), [
       "default cart:etcd 3",
       "shop cart:1 1",
       "shop secret/1 1",
@@ -130,7 +210,7 @@ clusterTest(
     assertEquals(own.clients, []);
     assertMatch(
       await dkv("top --user root"),
-      /ADDRESS +USER\n[^]*0 +3 +default +127.0.0.1 +anonymous/,
+      /ADDRESS +USER\n[^]*0 +3 +0 B +27 B +default +127.0.0.1 +anonymous/,
     );
   },
 );
@@ -143,7 +223,7 @@ Deno.test("top: the busiest shard key of a shard is found among the keys that th
   const other = ["a", "b", "c", "d", "e"].find((key) =>
     ownerOf(key, layout) !== ownerOf("ann", layout)
   )!;
-  const [events, shop] = [sampler.of("events"), sampler.of("shop")];
+  const [events, shop] = [sampler.of("events").begin, sampler.of("shop").begin];
   events("get", read("ann/0"), ANYONE);
   assertEquals(hotKeyAt("ann"), undefined);
   for (let second = 0; second < 19; second++) {

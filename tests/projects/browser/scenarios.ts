@@ -445,6 +445,9 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     assertEquals(await kv.count({ prefix: "sess:" }), 0);
     await tab.go("");
     await tab.see("Busiest prefixes");
+    await kv.put("heavy", "x".repeat(1_000_000));
+    await tab.page.getByLabel("Busiest by").selectOption("written");
+    await tab.see("977 KiB", tab.page.getByRole("row", { name: /^heavy/ }));
     await tab.assertAccessible();
   },
 

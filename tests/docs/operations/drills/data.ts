@@ -26,7 +26,7 @@ const KEYS: Drill[] = [
   { line: inEvents("count"), before: EVENTS, prints: /^3/ },
   { line: inEvents("browse"), before: EVENTS, prints: /ann\// },
   { line: inEvents("history ann/1"), before: EVENTS, prints: /old/ },
-  { line: "dkv top --once", before: EVENTS, prints: /WRITES/ },
+  { line: "dkv top --once --sort written", before: EVENTS, prints: /WRITTEN/ },
   {
     line: ORDERS,
     again: /DATABASE_EXISTS/,
