@@ -22,6 +22,8 @@ interface Setting {
   /** Signed in as root, on node1. */
   readonly tab: Tab;
   open(nodeId: string): Promise<Tab>;
+  /** Opens the console of a node of another cluster. */
+  openUrl(url: string): Promise<Tab>;
   /** Runs a command as root, as the console shows it. Returns its output. */
   dkv(command: string, input?: string): Promise<string>;
 }
@@ -79,6 +81,17 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see(/^default: uses \d+ % of its quota of keys$/);
     await kv.databases.setQuota("default", { keys: 0 });
     await kv.delete("counted");
+  },
+
+  async "see the zones of another cluster"({ openUrl }) {
+    await using cluster = await TestCluster.start({
+      kvConnect: {},
+      zones: ["east", "east", "west"],
+    });
+    await using tab = await openUrl(cluster.httpUrl("node1"));
+    await tab.go("");
+    await tab.see(/^Survives .*; the loss of zone east would stop default\.$/);
+    await tab.see(/ · zone west · /);
   },
 
   async "browse and search, with keys and values of all kinds"({ kv, tab }) {
@@ -998,14 +1011,15 @@ export async function runScenarios(
     tls: cluster.tls,
     timeoutMs: 30_000,
   });
-  const open = (nodeId: string) => Tab.open(browser, cluster.httpUrl(nodeId));
+  const openUrl = (url: string) => Tab.open(browser, url);
+  const open = (nodeId: string) => openUrl(cluster.httpUrl(nodeId));
   await using tab = await open("node1");
   for (const [name, scenario] of Object.entries(SCENARIOS)) {
     if (!name.includes(filter) && !name.startsWith("sign in")) continue;
     // The node of this tab may be the one that is killed.
     if (name.includes("killed")) await tab.page.goto("about:blank");
     try {
-      await scenario({ cluster, kv, tab, open, dkv });
+      await scenario({ cluster, kv, tab, open, openUrl, dkv });
     } catch (cause) {
       const text = (await tab.page.innerText("body")).replace(/\s+/g, " ");
       // If the tab kept its problems, its error would hide this error.
