@@ -21,7 +21,7 @@ export interface ZoneMember {
 
 /** Whether a cluster survives the loss of a zone. */
 export type ZoneVerdict =
-  /** No node has a zone, or a node runs a release that doesn't report on zones. */
+  /** No node has a zone, no node knows enough yet, or a node's release doesn't report on zones. */
   | { readonly type: "unknown" }
   | { readonly type: "survives" }
   /** A cluster in one zone isn't meant to survive its loss, so that is no reason to act. */
@@ -30,7 +30,7 @@ export type ZoneVerdict =
 
 /**
  * Joins the reports of some nodes. The nodes can disagree, because they reach different replicas.
- * So the cluster only survives the loss of a zone if each of them says so.
+ * So the cluster only survives the loss of a zone if one node confirms that, and none denies it.
  */
 export function zoneVerdictOf(
   statuses: readonly Pick<NodeStatus, "zoneLosses">[],
@@ -38,17 +38,21 @@ export function zoneVerdictOf(
 ): ZoneVerdict {
   const losses = statuses.flatMap(({ zoneLosses }) => zoneLosses);
   const zones = [...new Set(losses.map(({ zone }) => zone))].sort();
+  const confirmed = losses.filter(({ isUnconfirmed }) => !isUnconfirmed);
   const zonesByShard = new Map<string, string[]>();
   for (const zone of zones) {
-    const shard = losses.find((loss) => loss.zone === zone && loss.stoppedShard)
-      ?.stoppedShard;
-    if (shard === undefined) continue;
+    const stop = confirmed.find((loss) =>
+      loss.zone === zone && loss.stoppedShard
+    );
+    if (stop === undefined) continue;
+    const shard = stop.stoppedShard;
     zonesByShard.set(shard, [...zonesByShard.get(shard) ?? [], zone]);
   }
   if (zonesByShard.size === 0) {
-    const haveAllReported = zones.length > 0 &&
-      statuses.every(({ zoneLosses }) => zoneLosses.length > 0);
-    return { type: haveAllReported ? "survives" : "unknown" };
+    const isKnown = zones.length > 0 &&
+      statuses.every(({ zoneLosses }) => zoneLosses.length > 0) &&
+      zones.every((zone) => confirmed.some((loss) => loss.zone === zone));
+    return { type: isKnown ? "survives" : "unknown" };
   }
   const text = [
     ...[...zonesByShard].map(([shard, zones]) =>

@@ -376,27 +376,41 @@ export class Redundancy {
     const results = this.#results;
     const key = [...zones].join();
     if (results.zoneLosses?.zones !== key) {
-      const stopped = groupsStoppedByZone(this.#votingGroups, zones);
-      const losses = [...stopped].map(([zone, id]) => ({
-        zone,
-        stoppedShard: id === null ? "" : this.nameOf(id),
-      }));
+      const losses = this.#findZoneLosses(zones);
       results.zoneLosses = { zones: key, losses };
     }
     return results.zoneLosses.losses;
   }
 
+  #findZoneLosses(zones: ReadonlyMap<HostId, string>): ZoneLoss[] {
+    const stoppedDespite = (...despite: Shortfall[]) =>
+      groupsStoppedByZone(this.#votingGroups(despite), zones);
+    const atBest = stoppedDespite("not confirmed yet");
+    return [...stoppedDespite()].map(([zone, atWorst]) => {
+      const confirmed = atBest.get(zone) ?? null;
+      const id = confirmed ?? atWorst;
+      return {
+        zone,
+        stoppedShard: id === null ? "" : this.nameOf(id),
+        isUnconfirmed: id !== confirmed,
+      };
+    });
+  }
+
   /** All groups. `default` comes first, because the logins of all databases depend on it. */
-  get #votingGroups(): VotingGroup[] {
+  #votingGroups(despite: readonly Shortfall[]): VotingGroup[] {
     const voterSets = this.#defaultVoterSets.map((hosts) =>
-      hosts.map((host) => ({ host, counts: this.shortfallOf(host) === null }))
+      hosts.map((host) => ({
+        host,
+        counts: counts(this.shortfallOf(host), despite),
+      }))
     );
     const others = this.#catalogue.groups().map((group) => ({
       id: group.id,
       voterSets: voterSetsOf(group).map((replicas) =>
         replicas.map((replica) => ({
           host: replica.host,
-          counts: this.#shortfallIn(group, replica) === null,
+          counts: counts(this.#shortfallIn(group, replica), despite),
         }))
       ),
     }));

@@ -8008,11 +8008,17 @@ export interface ZoneLoss {
    * of them. Empty if the cluster would survive the loss.
    */
   readonly stoppedShard: string;
+  /**
+   * True if the majority of `stopped_shard` is only in doubt, because this node still waits for the
+   * reports of other nodes, as it does after its start.
+   */
+  readonly isUnconfirmed: boolean;
 }
 
 export function readZoneLoss(reader: pb.Reader): ZoneLoss {
   let $zone: ZoneLoss["zone"] = "";
   let $stoppedShard: ZoneLoss["stoppedShard"] = "";
+  let $isUnconfirmed: ZoneLoss["isUnconfirmed"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8023,10 +8029,14 @@ export function readZoneLoss(reader: pb.Reader): ZoneLoss {
         $stoppedShard = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, 2);
+      case 24: {
+        $isUnconfirmed = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
     }
   }
-  return { zone: $zone, stoppedShard: $stoppedShard };
+  return { zone: $zone, stoppedShard: $stoppedShard, isUnconfirmed: $isUnconfirmed };
 }
 
 /** A member of the cluster. */

@@ -89,9 +89,10 @@ clusterTest(
       password,
     });
     const { zoneLosses } = await app.status();
-    assertEquals(zoneLosses.filter(({ stoppedShard }) => stoppedShard), [
-      { zone, stoppedShard: "another database" },
-    ]);
+    assertEquals(
+      zoneLosses.find((loss) => loss.zone === zone)?.stoppedShard,
+      "another database",
+    );
   },
 );
 

@@ -7,24 +7,27 @@ import {
 } from "../../../client/admin/zone_summary.ts";
 
 /** The status of a node, from the shard that each zone's loss would stop. */
-function statusOf(stopped: Record<string, string>) {
+function statusOf(stopped: Record<string, string>, isUnconfirmed = false) {
   const zoneLosses = Object.entries(stopped)
-    .map(([zone, stoppedShard]) => ({ zone, stoppedShard }));
+    .map(([zone, stoppedShard]) => ({ zone, stoppedShard, isUnconfirmed }));
   return { zoneLosses };
 }
 
 const SAFE = statusOf({ east: "", north: "", west: "" });
 const EXPOSED = statusOf({ east: "a#1", north: "b", west: "a#1" });
+const STARTING = statusOf({ east: "b", north: "b", west: "b" }, true);
 /** Also the status of a node of release 0.3.0. */
 const SILENT = statusOf({});
 const UP = { isStarted: true, isRunning: true };
 const DOWN = { isStarted: true, isRunning: false };
 
-Deno.test("zone summary: a zone is only survived if every node says so", () => {
+Deno.test("zone summary: a zone is only survived if a node confirms it, and none denies it", () => {
   for (
     const [statuses, type] of [
       [[SAFE, SAFE], "survives"],
       [[SAFE, EXPOSED], "stops"],
+      [[SAFE, STARTING], "survives"],
+      [[STARTING, STARTING], "unknown"],
       [[SAFE, SILENT], "unknown"],
       [[SILENT, EXPOSED], "stops"],
       [[SILENT, SILENT], "unknown"],

@@ -30,6 +30,8 @@ class ZonedCluster {
   readonly down = new Set<string>();
   /** The hosts whose replicas of databases are still copying the data. */
   readonly copying = new Set<string>();
+  /** The hosts whose first report has not arrived. */
+  readonly unheard = new Set<string>();
   readonly #redundancy: Redundancy;
 
   constructor(zones: string) {
@@ -73,6 +75,7 @@ class ZonedCluster {
       .map((group) => ({ group, term: 1, behind: [], silent: [] }));
     this.#redundancy.tick();
     for (const host of this.hosts) {
+      if (this.unheard.has(host)) continue;
       this.#redundancy.receive(host, {
         epoch: this.catalogue.epoch,
         notVoting: new Set(this.copying.has(host) ? ids : []),
@@ -126,6 +129,15 @@ Deno.test("zone loss: a replica that is copying or down makes the other zones ne
   assertEquals(cluster.needed, "");
   cluster.down.add("e");
   assertEquals(cluster.needed, "X:default Y:default");
+});
+
+Deno.test("zone loss: while a report is missing, the first line claims nothing about zones", () => {
+  const cluster = new ZonedCluster("XYZ");
+  cluster.unheard.add("b");
+  assertEquals(cluster.needed, "X:default Z:default");
+  assertEquals(cluster.summary.text, "survives the loss of 1 node");
+  cluster.unheard.clear();
+  assert(cluster.summary.text.endsWith("any one zone"));
 });
 
 Deno.test("zone loss: during a move, both the old and the new replicas need a majority", () => {
