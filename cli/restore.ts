@@ -15,6 +15,7 @@ import { Admin } from "../client/admin.ts";
 import { Users } from "../client/users.ts";
 import type { Backup } from "../cluster/backup/backup.ts";
 import { isSqlite, openDenoKvFile } from "../cluster/backup/denokv_file.ts";
+import type { RestoredJobs } from "../cluster/backup/job_count.ts";
 import { openBackup } from "../cluster/backup/open.ts";
 import {
   type GroupConnection,
@@ -95,7 +96,7 @@ export async function restore(cli: Restoring): Promise<void> {
 
   const revision = revisionAfter(backup, await clusterMs(cli));
   const migrations = new Set<string>();
-  const seconds = await load(backup, {
+  const { seconds, jobs, schedules } = await load(backup, {
     cli,
     revision,
     enablesAuthentication,
@@ -116,14 +117,14 @@ export async function restore(cli: Restoring): Promise<void> {
   const time = formatTime(backup.wallTimeMs);
   const count = counted(databases.length, "database");
   await cli.print(
-    { databases, time, revision, warnings, grants },
-    `Restored ${count} as of ${time} in ${
-      seconds.toFixed(1)
-    } s. Revisions continue from ${revision}.`,
+    { databases, time, revision, jobs, schedules, warnings, grants },
+    `Restored ${count} as of ${time} in ${seconds.toFixed(1)} s, ` +
+      `with ${counted(jobs, "job")} and ${counted(schedules, "schedule")}. ` +
+      `Revisions continue from ${revision}.`,
   );
 }
 
-/** Sends a backup to the cluster, and returns the seconds that it took. A failure is undone. */
+/** Sends a backup to the cluster, and tells how long that took. A failure is undone. */
 async function load(
   backup: Backup,
   { cli, ...options }:
@@ -132,7 +133,7 @@ async function load(
       RestoreOptions,
       "revision" | "enablesAuthentication" | "onDroppedCursor"
     >,
-): Promise<number> {
+): Promise<RestoredJobs & { seconds: number }> {
   const groups = backup.databases.flatMap(({ groups }) => groups);
   const keys = groups.reduce((sum, { keys }) => sum + keys, 0);
   const restored = new Set(backup.databases.map(({ name }) => name));
@@ -145,7 +146,7 @@ async function load(
   const bar = new ProgressBar("restoring");
   let versions: number | null = null;
   let isCommitting = false;
-  await restoreBackup(backup, {
+  const restoredJobs = await restoreBackup(backup, {
     ...options,
     id,
     connect: (name) => connectGroup(cli, name, { needsHeadroom }),
@@ -169,7 +170,7 @@ async function load(
     } else note(`dkv: the restore is unfinished. Repeat ${OR_CANCEL}`);
     throw errorOfStep(error);
   });
-  return bar.end();
+  return { ...restoredJobs, seconds: bar.end() };
 }
 
 async function databaseNames(cli: Invocation): Promise<string[]> {

@@ -10,7 +10,7 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { type Mutable, NO_BYTES } from "../../base/protobuf.ts";
 import { randomHex } from "../../base/random.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { pathOf } from "../../proto/formats/bookkeeping.ts";
@@ -28,6 +28,7 @@ import {
   PAGE_BYTES,
   settingBytes,
 } from "./backup.ts";
+import { JobCount, type RestoredJobs } from "./job_count.ts";
 import { type PreparedBlock, preparedBlocks } from "./prepare.ts";
 import { RenamedRecords } from "./renamed_records.ts";
 import { isWithin, type Key } from "../../store/range.ts";
@@ -176,15 +177,15 @@ function swappedKey(key: Key, names: readonly [string, string]): Key {
 }
 
 /**
- * Restores all databases and users of a backup. After a failure the databases stay hidden, and
- * another call starts over.
+ * Restores all databases and users of a backup, and returns how many jobs and schedules they have.
+ * After a failure the databases stay hidden, and another call starts over.
  *
  * @throws {DkvError} RESTORE_REFUSED if it would overwrite data, or another restore takes over
  */
 export async function restoreBackup(
   backup: Backup,
   options: RestoreOptions,
-): Promise<void> {
+): Promise<RestoredJobs> {
   const { connect, revision, onProgress, id = randomHex(16) } = options;
   const own = backup.databases.find(({ name }) => name === DEFAULT);
   const others = backup.databases.filter((database) => database !== own);
@@ -199,7 +200,8 @@ export async function restoreBackup(
     groups.map((group, at) => ({ name: `${name}#${at}`, group, blocks: 0 }))
   );
   const main = own && { group: own.groups[0]!, blocks: 0 };
-  const data = (group: BackupGroup) => dataBlocks(group, options);
+  const total = { jobs: 0, schedules: 0 };
+  const data = (group: BackupGroup) => dataBlocks(group, { ...options, total });
   await forEachShard(shards, async (shard) => {
     await using to = await connect(shard.name);
     await to.send({ type: "begin", id, revision, databases: [] });
@@ -234,6 +236,7 @@ export async function restoreBackup(
     secret: options.enablesAuthentication ? randomHex(32) : "",
     quota: own?.quota ?? null,
   });
+  return total;
 }
 
 const BARE_COMMIT = {
@@ -326,16 +329,22 @@ async function load(
   while (inFlight.length > 0) await awaitOldest();
 }
 
-/** Everything of a group except its leases. */
+/** Everything of a group except its leases. Adds the group's jobs and schedules to `total`. */
 async function* dataBlocks(
   group: BackupGroup,
-  { onDroppedCursor }: RestoreOptions,
+  { onDroppedCursor, total }: RestoreOptions & { total: Mutable<RestoredJobs> },
 ): Blocks {
-  yield* versionBlocks(preparedBlocks(group, onDroppedCursor));
-  yield* messageBlocks(group);
+  const count = new JobCount();
+  yield* versionBlocks(preparedBlocks(group, onDroppedCursor), count);
+  yield* messageBlocks(group, count);
+  total.jobs += count.jobs;
+  total.schedules += count.schedules;
 }
 
-async function* versionBlocks(pages: AsyncIterable<PreparedBlock[]>): Blocks {
+async function* versionBlocks(
+  pages: AsyncIterable<PreparedBlock[]>,
+  count: JobCount,
+): Blocks {
   const stepOf = (some: readonly PreparedBlock[]) => ({
     value: encodeBlocks(some),
     messages: [],
@@ -345,12 +354,14 @@ async function* versionBlocks(pages: AsyncIterable<PreparedBlock[]>): Blocks {
   const costOf = ({ meta, values, versions }: PreparedBlock) =>
     meta.length + values.length + INDEX_COST_BYTES * versions;
   for await (const some of evenPages(pages, costOf)) {
+    for (const block of some) count.addVersions(block);
     yield stepOf(some);
   }
 }
 
-async function* messageBlocks(group: BackupGroup): Blocks {
+async function* messageBlocks(group: BackupGroup, count: JobCount): Blocks {
   for await (const messages of evenPages(group.messages(), messageBytes)) {
+    count.addMessages(messages);
     yield { value: NO_BYTES, messages, leases: [], versions: 0 };
   }
 }

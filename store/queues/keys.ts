@@ -64,6 +64,13 @@ export function isQueueKey(key: Key): boolean {
   return key.startsWith(QUEUE_KEYS);
 }
 
+/** True for the results of {@linkcode scheduleKey}. */
+export function isScheduleKey(key: Key): boolean {
+  if (!isQueueKey(key)) return false;
+  const base = baseOfKey(key);
+  return base !== NO_QUEUE && key.startsWith(KIND.schedule, base.length);
+}
+
 /** The base (the common prefix of the keys) of the queue to which this key belongs. */
 export function baseOfKey(key: Key): Key {
   return key.slice(0, key.indexOf("/\0") + 2);

@@ -51,7 +51,7 @@ function backupOf(names: string[], group: BackupGroup): Backup {
 function restore(
   { names, group }: { names: string[]; group: BackupGroup },
   load: (step: StepOf<"load">) => unknown,
-): Promise<void> {
+): Promise<unknown> {
   return restoreBackup(backupOf(names, group), {
     revision: 10,
     enablesAuthentication: false,
