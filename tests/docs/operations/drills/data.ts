@@ -157,6 +157,7 @@ const QUEUES: Drill[] = [
   { line: "dkv queue list", before: MAIL, prints: /^mail /m },
   { line: queue("list mail --state dead"), before: MAIL, prints: /550/ },
   { line: queue("show mail ann"), before: MAIL, prints: /550/ },
+  { line: queue("schedules mail"), before: MAIL, prints: /daily/ },
   { line: queue("status mail"), before: MAIL, prints: /1 dead/ },
   {
     line: queue("listeners mail"),

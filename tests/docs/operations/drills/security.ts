@@ -103,6 +103,9 @@ const USERS: Drill[] = [{
   fills: "node1",
   after: [["dkv user", /^backup .* shop$/m]],
 }, {
+  line: "dkv user list",
+  prints: /^root /m,
+}, {
   line: "dkv user del backup",
   before: ["dkv user add backup --no-password"],
   again: /USER_NOT_FOUND/,
