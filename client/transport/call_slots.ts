@@ -12,16 +12,33 @@ import type { Deadline } from "./deadline.ts";
 import { checkRoomInLine, type Line } from "./line.ts";
 import { LoadShedder } from "./load_shedder.ts";
 import { isAnswer } from "./retry.ts";
+import { SendWindow } from "./send_window.ts";
 
 const IN_FLIGHT_MAX = 128;
+/** The calls that may be in flight however slow the store is (`send_window.ts`). */
+const IN_FLIGHT_MIN = 16;
+
+interface Waiting {
+  readonly deadline: Deadline;
+  /** Hands the call a slot. */
+  readonly give: () => void;
+}
 
 /** @internal */
 export class CallSlots {
   readonly #line: Required<Line> = { movedMs: 0, shedder: new LoadShedder() };
-  /** For each waiting call, the function that hands it a slot, in the order of the calls. */
-  readonly #waiting = new SlidingMap<() => void>();
+  /** In the order of the calls. */
+  readonly #waiting = new SlidingMap<Waiting>();
+  readonly #window = new SendWindow(IN_FLIGHT_MIN);
   #lastTicket = 0;
-  #inFlight = 0;
+  /** The time that the quickest successful call has taken. */
+  #unloadedMs = Infinity;
+  readonly #attemptMs: number;
+
+  /** `attemptMs` is the timeout of a call's first attempt. */
+  constructor(attemptMs: number) {
+    this.#attemptMs = attemptMs;
+  }
 
   /**
    * Runs a call as soon as a slot is free, which is usually before this method returns.
@@ -34,9 +51,14 @@ export class CallSlots {
   ): Promise<Result> {
     // An async function would take one of the ten places in an error's stack from the program.
     const runInSlot = () => {
-      const startMs = performance.now();
+      const startMs = performance.now(), { size } = this.#window;
       return call().then((result) => {
-        this.#line.shedder.roundTripMs = performance.now() - startMs;
+        const roundTripMs = performance.now() - startMs;
+        this.#line.shedder.roundTripMs = roundTripMs;
+        const unloadedMs = Math.min(this.#unloadedMs, roundTripMs);
+        this.#unloadedMs = unloadedMs;
+        const fixedMs = this.#fixedMsOf(deadline);
+        this.#window.measure({ fixedMs, size, roundTripMs, unloadedMs });
         this.#noteAnswer(deadline);
         this.#release();
         return result;
@@ -46,11 +68,22 @@ export class CallSlots {
         throw error;
       });
     };
-    if (this.#inFlight === IN_FLIGHT_MAX) {
+    if (this.#waiting.size > 0 || !this.#hasSlotFor(deadline)) {
       return this.#waitForSlot(deadline).then(runInSlot);
     }
-    this.#inFlight++;
+    this.#window.size++;
     return runInSlot();
+  }
+
+  /** A call that outlasts its first attempt is sent again, which would add to the load. */
+  #fixedMsOf({ fixedMs }: Deadline): number {
+    return fixedMs === Infinity ? fixedMs : Math.min(fixedMs, this.#attemptMs);
+  }
+
+  #hasSlotFor(deadline: Deadline): boolean {
+    const window = this.#window;
+    return window.size < IN_FLIGHT_MAX &&
+      window.hasRoomFor(this.#fixedMsOf(deadline));
   }
 
   #noteAnswer(deadline: Deadline): void {
@@ -61,21 +94,34 @@ export class CallSlots {
   async #waitForSlot(deadline: Deadline): Promise<void> {
     checkRoomInLine(this.#waiting.size);
     const ticket = ++this.#lastTicket;
-    const slot = new Promise<void>((give) => this.#waiting.set(ticket, give));
+    const slot = new Promise<void>((give) =>
+      this.#waiting.set(ticket, { deadline, give })
+    );
     try {
       await deadline.waitInLine(slot, [this.#line]);
     } catch (error) {
       // The call may have got its slot too late.
-      if (this.#waiting.get(ticket) === undefined) this.#release();
+      if (this.#waiting.get(ticket) === undefined) this.#window.size--;
       else this.#waiting.delete(ticket);
+      this.#giveSlots();
       throw error;
     }
   }
 
   #release(): void {
-    const ticket = this.#waiting.first;
-    if (ticket === undefined) return void this.#inFlight--;
-    this.#waiting.get(ticket)!();
-    this.#waiting.delete(ticket);
+    this.#window.size--;
+    this.#giveSlots();
+  }
+
+  #giveSlots(): void {
+    const waiting = this.#waiting;
+    while (waiting.first !== undefined) {
+      const { deadline, give } = waiting.get(waiting.first)!;
+      if (!this.#hasSlotFor(deadline)) return;
+      waiting.delete(waiting.first);
+      this.#window.size++;
+      give();
+    }
+    if (this.#window.size === 0) this.#window.reset();
   }
 }

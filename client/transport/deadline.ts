@@ -95,6 +95,11 @@ export class Deadline implements WholeCall {
     return this.#whole?.timeoutMs ?? this.#timeoutMs;
   }
 
+  /** The timeout of the whole call if that is a fixed limit, and otherwise Infinity. */
+  get fixedMs(): number {
+    return this.isPatient ? Infinity : this.timeoutMs;
+  }
+
   get hasBegun(): boolean {
     return this.#whole?.hasBegun ?? this.#isAnswered;
   }

@@ -311,7 +311,7 @@ export class Endpoints {
   /** The last error of a status query; null once a node with a leader was found. */
   #reason: DkvError | null = null;
   #isClosed = false;
-  readonly #slots = new CallSlots();
+  readonly #slots = new CallSlots(ATTEMPT_MS);
   /** Position of the round-robin over `all`. */
   #readerAt = 0;
   /**

@@ -175,6 +175,11 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     return OPERATION_OVERHEAD_BYTES + this.encoded.length;
   }
 
+  /** The timeout of its whole call if that is a fixed limit, and otherwise Infinity. */
+  get fixedMs(): number {
+    return this.isPatient ? Infinity : (this.whole ?? this).timeoutMs;
+  }
+
   get isLarge(): boolean {
     return this.encoded.length > LARGE_BYTES;
   }

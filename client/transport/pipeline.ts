@@ -71,6 +71,8 @@ const IN_FLIGHT_MAX = 2048;
  * starves.
  */
 const IN_FLIGHT_BYTES_MAX = 7 * 1024 * 1024;
+/** The bytes that a pipeline may have in flight however slow the store is (`send_window.ts`). */
+const WINDOW_BYTES_MIN = 128 * 1024;
 /**
  * Operations share a message up to this size. A larger message of small operations could exceed a
  * node's `requestElementsMax`.
@@ -124,7 +126,7 @@ export class Pipeline {
   #parallelGet: ParallelGet<PendingOperation> | null = null;
   #lastMessage = 0;
   readonly #shedder = new LoadShedder();
-  readonly #window = new SendWindow();
+  readonly #window = new SendWindow(WINDOW_BYTES_MIN);
   /** When an operation last had to wait for others, by `performance.now()`. */
   #heldUpMs = -Infinity;
   /** When the store last answered an operation, by `performance.now()`. */
@@ -389,7 +391,7 @@ export class Pipeline {
       const length = OPERATION_HEAD_BYTES + pending.encoded.length;
       const count = this.#inFlight + batch.length;
       const isFull = count >= IN_FLIGHT_MAX ||
-        !this.#window.hasRoomFor(pending) ||
+        !this.#window.hasRoomFor(pending.fixedMs) ||
         !hasWrite && batch.length >= MESSAGE_READS_MAX ||
         bytes > 0 && bytes + length > MESSAGE_BYTES ||
         count > 0 && this.#connections.inFlightBytes > IN_FLIGHT_BYTES_MAX;
@@ -399,7 +401,7 @@ export class Pipeline {
       pending.isInFlight = true;
       queue.unparkBehind(pending);
       this.#connections.inFlightBytes += pending.bytes;
-      this.#window.bytes += pending.bytes;
+      this.#window.size += pending.bytes;
       bytes += OPERATION_HEAD_BYTES + pending.encoded.length;
       hasWrite ||= pending.sequence > 0;
     }
@@ -415,7 +417,7 @@ export class Pipeline {
     const hasWaitedForOthers = this.#heldUpMs >= startedMs &&
       this.#answeredMs > startedMs;
     return hasWaitedForOthers && this.#shedder.refuses({
-      timeoutMs: (whole ?? pending).timeoutMs,
+      timeoutMs: pending.fixedMs,
       leftMs: deadlineMs - nowMs,
       waitedMs: nowMs - startedMs,
       hasBegun: whole?.hasBegun === true,
@@ -451,7 +453,7 @@ export class Pipeline {
     let since: number | undefined;
     for (const pending of batch) {
       bytes += OPERATION_HEAD_BYTES + pending.encoded.length;
-      pending.windowBytes = this.#window.bytes;
+      pending.windowBytes = this.#window.size;
       if (pending.sequence === 0) continue;
       if (pending.since < 0) pending.since = this.#position.index;
       // A message has one index for all its writes. A lower index is always safe.
@@ -551,8 +553,12 @@ export class Pipeline {
     this.#answeredMs = performance.now();
     const roundTripMs = this.#answeredMs - answered.sentMs;
     this.#shedder.roundTripMs = roundTripMs;
-    const distanceMs = endpoint.connection.roundTripMs;
-    this.#window.measure(answered, { roundTripMs, distanceMs });
+    this.#window.measure({
+      fixedMs: answered.fixedMs,
+      size: answered.windowBytes,
+      roundTripMs,
+      unloadedMs: endpoint.connection.roundTripMs,
+    });
   }
 
   /**
@@ -650,7 +656,7 @@ export class Pipeline {
     this.#inFlight--;
     pending.isInFlight = false;
     this.#connections.inFlightBytes -= pending.bytes;
-    this.#window.bytes -= pending.bytes;
+    this.#window.size -= pending.bytes;
   }
 
   // ---------------------------------------------------------------- streams

@@ -135,6 +135,7 @@ const transaction = (kv: Client, n: number) =>
 /** Each kind of call, the requests that the node serves in a tick, and the calls that they make. */
 const LOADS = {
   "pages": [page, 30, 30],
+  "slow pages": [page, 4, 4],
   "puts": [put, 400, 400],
   "puts of a few keys": [(kv, n) => put(kv, n % 7), 400, 400],
   // The node needs longer than the timeout for as many of these as a pipeline may have in flight.
