@@ -1437,7 +1437,7 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --only rollout",
     what: "a replacement is ready before it votes in default",
     file: "cluster/health.ts",
-    find: "if (isVoting) return false;",
+    find: "if (main.isVoting) return false;",
     replace: "return false;",
   },
   {
@@ -1836,7 +1836,8 @@ export const MUTANTS: readonly Mutant[] = [
     what:
       "a restore loses the keys, and so the settings and schedules of queues",
     file: "cluster/backup/restore.ts",
-    find: "yield* versionBlocks(preparedBlocks(group, onDroppedCursor));",
+    find:
+      "yield* versionBlocks(preparedBlocks(group, onDroppedCursor), count);",
     replace: "",
   },
   {
