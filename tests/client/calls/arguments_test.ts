@@ -241,7 +241,7 @@ Deno.test("arguments: every method is tested", () => {
     "clusterId",
     "databases",
     "tenants",
-
+    "withFixedTimeout",
     "indexes",
     "seemsDown",
   ]);
