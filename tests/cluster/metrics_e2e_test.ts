@@ -54,6 +54,7 @@ async function usedLeader(cluster: TestCluster): Promise<string> {
 clusterTest("metrics: every node serves what the documentation lists", {
   kvConnect: {},
   inProcess: true,
+  zones: ["east", "north", "west"],
 }, async (cluster) => {
   const text = await usedLeader(cluster);
   const names = Array.from(
