@@ -1,13 +1,13 @@
 /**
- * The operator of a simulated cluster: creates the databases, replaces disks when the nodes say
- * that it is safe, sometimes starts a node on the wrong directory, and follows the advice of the
- * nodes.
+ * The operator of a simulated cluster: creates the databases, changes their numbers of replicas,
+ * replaces disks when the nodes say that it is safe, sometimes starts a node on the wrong
+ * directory, and follows the advice of the nodes.
  *
  * @module
  */
 
 import { hasCode } from "../../base/errors.ts";
-import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
+import { CLUSTER_VERSION_MAX, hasVersion14 } from "../../base/version.ts";
 import { hasQuorum } from "../../replicate/members.ts";
 import type { CatalogueChange } from "../../proto/generated/entry.ts";
 import { UNLIMITED } from "../../store/catalogue.ts";
@@ -23,6 +23,9 @@ export class Operator {
   readonly #cluster: Cluster;
   readonly #random: Random;
   readonly #upgrades: Random;
+  readonly #resizes: Random;
+  /** True in the runs in which the numbers of replicas change. */
+  readonly #isResizing: boolean;
   /** The machine whose disk the rollout has replaced last. */
   #replaced: Machine | null = null;
   /** The machines that run on a wrong directory. */
@@ -32,6 +35,8 @@ export class Operator {
     this.#cluster = cluster;
     this.#random = new Random(cluster.plan.seed, "operator");
     this.#upgrades = new Random(cluster.plan.seed, "upgrades");
+    this.#resizes = new Random(cluster.plan.seed, "resizes");
+    this.#isResizing = this.#resizes.chance(250);
   }
 
   /** Describes what the operator still waits for; undefined if nothing. */
@@ -68,6 +73,7 @@ export class Operator {
       this.change({ type: "createDatabase", ...database, quota: UNLIMITED });
     }
     this.#deleteLostDatabases();
+    if (this.#isResizing && this.#resizes.chance(100)) this.#resize();
     for (const machine of this.#cluster.machines) {
       if (this.#random.chance(200)) this.#repair(machine);
       this.#upgrade(machine);
@@ -88,6 +94,19 @@ export class Operator {
       if (name === undefined || group.oracle.index > 0) continue;
       if (!group.hasMajority) this.change({ type: "deleteDatabase", name });
     }
+  }
+
+  /** Gives a database another number of replicas, whatever else is going on. */
+  #resize(): void {
+    const { isHealed, main, plan } = this.#cluster;
+    const store = main.leader?.group?.store;
+    if (isHealed || !store || !hasVersion14(store)) return;
+    if (plan.databases.length === 0) return;
+    const { name } = this.#resizes.pick(plan.databases);
+    // The faults destroy disks of which a database with fewer replicas might need every one.
+    const replicas = this.#resizes.pick([3, 4, 5]);
+    this.change({ type: "setReplicas", name, replicas });
+    this.#cluster.count("changes of replicas");
   }
 
   /** Random members of `default` that have their data. */

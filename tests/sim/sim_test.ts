@@ -69,6 +69,15 @@ for (const [groups, only, seeds = [1]] of MIXES) {
   });
 }
 
+Deno.test("sim: the numbers of replicas change between crashes, lost disks and moves", async () => {
+  await mustReach(["changes of replicas"], {
+    ...SHORT,
+    groups: 3,
+    only: ["crash", "wipe", "move", "drain"],
+    seeds: [84, 42, 9, 118, 184],
+  });
+});
+
 needs(
   ["read", "write"],
   "sim: queues with crashes, partitions, wrong clocks, quotas and restores",
