@@ -23,6 +23,7 @@ import { EMPTY_STATE } from "../../store/rows.ts";
 import { Administrator } from "./administrator.ts";
 import { Backups } from "./checks/backups.ts";
 import { Placements } from "./checks/placements.ts";
+import { checkLossOfZone } from "./checks/zones.ts";
 import { Clock } from "./clock.ts";
 import { startFaults } from "./faults.ts";
 import { SimGroup } from "./group.ts";
@@ -298,21 +299,13 @@ export class Cluster {
   }
 
   #settle(): void {
-    const { settleMs, calmMs } = this.#bounds;
+    const { settleMs } = this.#bounds;
     this.#stopClients();
     this.runFor(this.lateCopies.release());
     // Let pending calls complete or time out.
     this.runFor(this.plan.client.timeoutMs + 1000);
-    const problem = this.runWhile(settleMs, () => {
-      // A late request may have deleted a database, which the operator creates again.
-      this.#stopClients();
-      if (this.clock.nowMs < this.#epochMs + calmMs) {
-        return "replicas keep moving";
-      }
-      return this.splitDatabase?.unfinished ?? this.#placements.problem ??
-        this.liveGroups.find(({ isAlike }) => !isAlike);
-    });
-    must(!problem, "the cluster converges", () => `${problem}`);
+    this.#converge();
+    if (checkLossOfZone(this)) this.#converge();
     const groups = this.liveGroups;
     const unfinished = this.runWhile(
       settleMs,
@@ -339,6 +332,20 @@ export class Cluster {
       for (const watch of watches) watch.complete(revisions[at]!);
     }
     this.#awaitEndOfHistory(groups, revisions);
+  }
+
+  #converge(): void {
+    const { settleMs, calmMs } = this.#bounds;
+    const problem = this.runWhile(settleMs, () => {
+      // A late request may have deleted a database, which the operator creates again.
+      this.#stopClients();
+      if (this.clock.nowMs < this.#epochMs + calmMs) {
+        return "replicas keep moving";
+      }
+      return this.splitDatabase?.unfinished ?? this.#placements.problem ??
+        this.liveGroups.find(({ isAlike }) => !isAlike);
+    });
+    must(!problem, "the cluster converges", () => `${problem}`);
   }
 
   #stopClients(): void {

@@ -80,6 +80,17 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
     cluster.machines.every((one) => one.process)
       ? machine.crash("outage", 15_000)
       : null,
+  zoneOutage({ cluster, machine: { zone }, random }) {
+    const lost = cluster.machines.filter((one) => one.zone === zone);
+    const names = lost.map(({ name }) => name);
+    const ms = random.between(500, 10_000);
+    if (random.chance(500)) {
+      const others = namesOf(cluster).filter((name) => !names.includes(name));
+      return cluster.network.cut(both(names, others), ms);
+    }
+    for (const one of lost) one.crash("its zone is lost", ms);
+    return names.join();
+  },
   pause: ({ machine, random }) => pause(machine, random.between(500, 10_000)),
   suspend({ cluster, machine, group, random }) {
     const victim = group.leader?.machine ?? machine;

@@ -8,6 +8,7 @@
 import { trueWallMs } from "./clock.ts";
 import { BUILT_IN_ZONES } from "../../base/built_in_zones.ts";
 import type { Cancel, Clock } from "../../base/clock.ts";
+import type { Config } from "../../base/config.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { Logger } from "../../base/log.ts";
@@ -71,6 +72,20 @@ export class Machine {
   /** The id in `default`; null while the directory is empty. */
   get member(): string | null {
     return this.directory.identity.memberId;
+  }
+
+  get zone(): string | null {
+    const { plan, machines } = this.cluster;
+    return plan.zones?.[machines.indexOf(this)] ?? null;
+  }
+
+  /** As with `--zone`, a node is only told its own zone, and learns the others from their nodes. */
+  get config(): Config {
+    const { cluster: { config }, name, zone } = this;
+    const nodes = config.nodes.map((node) =>
+      node.id === name ? { ...node, zone } : node
+    );
+    return { ...config, nodes };
   }
 
   /** Undefined unless the node takes part in the cluster. */
@@ -328,7 +343,7 @@ export class Process implements Clock {
     };
     this.files = new SimFiles(this);
     this.host = new NodeHost({
-      config: cluster.config,
+      config: this.machine.config,
       directory: name,
       identity: { ...directory.identity, memberId: member! },
       saveIdentity: (identity) =>

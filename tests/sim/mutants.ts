@@ -28,6 +28,14 @@ export interface Mutant {
 
 export const MUTANTS: readonly Mutant[] = [
   {
+    name: "voters-ignore-zones",
+    what: "one zone has most voters of default, and its loss stops the cluster",
+    file: "cluster/group/voters.ts",
+    find: "if (lacksZone || !hasVersion14(facts)) return null;",
+    replace: "return null;",
+    options: "--groups 1 --only zoneOutage",
+  },
+  {
     name: "id-selects-a-range",
     test: "tests/client/single_arguments_integration_test.ts",
     what: "an object as the id of a record deletes the whole collection",

@@ -23,6 +23,8 @@ const MEAN_MS = {
   failedWrite: 6000,
   /** A node stays down for so long that the balancer replaces it. */
   outage: 15_000,
+  /** All nodes of a zone crash, or are cut off. Only runs with this fault have zones. */
+  zoneOutage: 6000,
   pause: 3000,
   /** A leader pauses, and its connections stay broken for a while afterwards. */
   suspend: 5000,
@@ -70,6 +72,19 @@ const RECKLESS: readonly Fault[] = ["disaster", "rollout", "wrongDirectory"];
 /** Most runs are small, because they find more in the same time. */
 const GROUPS = [2, 2, 2, 3, 3, 3, 4, 4, 4, 5, 6, 8, 8, 16, 32] as const;
 
+/** Clusters with zones: each letter is the zone of a node. */
+const ZONES = [
+  "abc",
+  "aabc",
+  "aaabb",
+  "aaabc",
+  "aabbc",
+  "aaabcd",
+  "aabbcc",
+  "aaaabbc",
+  "aaabbbccc",
+] as const;
+
 /** The limits that a run may change. */
 type Limits = { -readonly [Name in keyof typeof LIMITS]?: number };
 
@@ -115,6 +130,8 @@ export interface Plan {
   readonly initialMembers: number;
   /** Fewer than `nodes` if the balancer should assume that some share a machine. */
   readonly hostNames: number;
+  /** The zone of each node; null in a run without zones. */
+  readonly zones: readonly string[] | null;
   readonly databases: readonly DatabasePlan[];
   readonly balancer: Partial<BalancerOptions>;
   /** The nodes first start at random times up to this. */
@@ -195,8 +212,14 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
       ? [3, 3, 3, 5]
       : [1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7],
   );
-  const nodes = initialMembers +
-    random.pick(groups > 1 ? [0, 0, 1, 1, 2, 4] : [0, 0, 0, 1, 2]);
+  const joining = random.pick(
+    groups > 1 ? [0, 0, 1, 1, 2, 4] : [0, 0, 0, 1, 2],
+  );
+  const zones = drawZones(seed, {
+    nodesMin: initialMembers + joining,
+    changes,
+  });
+  const nodes = zones?.length ?? initialMembers + joining;
   const idle = groups > 1 && random.chance(400) ? drawIdle(random) : null;
   const firstMs = groups > 1 ? 15_000 : 4000;
   const safetyMs = random.pick([firstMs, 8000, 8000, 15_000, 30_000]);
@@ -206,6 +229,7 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   const faults = new Map(kinds.map((fault) => [fault, meanMsOf(fault)]));
   const hasRot = drawRot(seed, { kinds, changes });
   if (hasRot) faults.getOrInsert("rot", MEAN_MS.rot);
+  if (zones !== null) faults.getOrInsert("zoneOutage", MEAN_MS.zoneOutage);
   for (const fault of changes.without ?? []) faults.delete(fault);
   const skew = random.pick([0, 0, 50]);
   const quiet = { losses: 0, duplicates: 0, isReordering: false };
@@ -218,7 +242,9 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
     seed,
     nodes,
     initialMembers,
-    hostNames: random.chance(300)
+    zones,
+    // A machine is in one zone.
+    hostNames: random.chance(300) && zones === null
       ? random.between(Math.ceil(nodes / 2), nodes)
       : nodes,
     databases: drawDatabases(random, { groups, kinds }),
@@ -255,6 +281,22 @@ function drawRot(
   if (changes.only !== undefined) return kinds.includes("rot");
   return kinds.includes("damage") && isWorkloadDrawn(changes) &&
     new Random(seed, "has rot").chance(500);
+}
+
+/**
+ * A fifth of the runs has zones, unless the run is aimed at one part of dkv. The first nodes share
+ * a zone, as in a cluster that has grown into the other zones.
+ */
+function drawZones(
+  seed: number,
+  { nodesMin, changes }: { nodesMin: number; changes: PlanChanges },
+): string[] | null {
+  const random = new Random(seed, "zones");
+  const hasZones = changes.only?.includes("zoneOutage") ??
+    (isWorkloadDrawn(changes) && random.chance(200));
+  if (!hasZones) return null;
+  const layout = random.pick(ZONES.filter(({ length }) => length >= nodesMin));
+  return [...layout];
 }
 
 function drawSettings(
@@ -455,9 +497,9 @@ function drawNetwork(random: Random): NetworkPlan {
 
 function drawFaults(random: Random): Fault[] {
   const share = random.pick([100, 200, 300, 500]);
-  // `drawRot` decides about `rot`.
+  // `drawRot` and `drawZones` decide about their faults.
   const faults = FAULTS.filter((fault) =>
-    fault !== "rot" && !RECKLESS.includes(fault) &&
+    fault !== "rot" && fault !== "zoneOutage" && !RECKLESS.includes(fault) &&
     random.chance(fault === "move" ? 500 : share)
   );
   if (random.chance(750)) return faults;

@@ -78,6 +78,12 @@ Deno.test("sim: the numbers of replicas change between crashes, lost disks and m
   });
 });
 
+Deno.test("sim: zones fail while members crash, lose their disks and change", async () => {
+  const only = ["zoneOutage", "crash", "wipe", "membership"] as const;
+  const events = [...only, "zones that default outlasted"];
+  await mustReach(events, { ...SHORT, groups: 2, only });
+});
+
 needs(
   ["read", "write"],
   "sim: queues with crashes, partitions, wrong clocks, quotas and restores",

@@ -96,8 +96,11 @@ function claimsSurvival({ machines, config, clock }: Cluster): boolean {
 }
 
 /** A group that commits no write in time; undefined if all groups do. */
-function findUnwritable(cluster: Cluster): SimGroup | undefined {
-  const waiting = new Set(cluster.liveGroups);
+export function findUnwritable(
+  cluster: Cluster,
+  groups: readonly SimGroup[] = cluster.liveGroups,
+): SimGroup | undefined {
+  const waiting = new Set(groups);
   cluster.runWhile(WRITE_MS_MAX, () => {
     for (const group of waiting) {
       for (const replica of group.members) {
