@@ -20,6 +20,8 @@ export interface ClusterProbeOptions {
   readonly cluster: TestCluster;
   readonly databases: Databases;
   readonly random: Random;
+  /** The zones of the first nodes; empty in a round without zones. */
+  readonly zones: readonly string[];
 }
 
 export class ClusterProbe {
@@ -73,11 +75,21 @@ export class ClusterProbe {
     const { members, lastIndex } = leader;
     const voters = members.filter(({ suffrage }) => suffrage === "voter");
     return members.length === cluster.ids.length &&
-      // Of an even number of nodes, one may be a learner.
-      voters.length >= members.length - 1 + members.length % 2 &&
+      this.#isComplete(voters.map(({ nodeId }) => nodeId)) &&
       members.every(({ nodeId, matchIndex }) =>
         nodeId === leader.header.nodeId || matchIndex > lastIndex - BEHIND_MAX
       );
+  }
+
+  /** True if these voters are all that the cluster is going to have. */
+  #isComplete(voters: readonly string[]): boolean {
+    const { cluster: { ids }, zones } = this.#options;
+    // Of an even number of nodes, one may be a learner. A new node has no zone.
+    if (zones.length < ids.length) {
+      return voters.length >= ids.length - 1 + ids.length % 2;
+    }
+    const byZone = Map.groupBy(voters, (id) => zones[ids.indexOf(id)]);
+    return byZone.values().every(({ length }) => 2 * length < voters.length);
   }
 
   /** Returns the member id of each node, according to the leader. */

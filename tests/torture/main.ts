@@ -211,6 +211,19 @@ async function stop(why: string): Promise<void> {
   Deno.exit(1);
 }
 
+/**
+ * The zone of each node, in every third round, or in all if `--only` names the loss of a zone. The
+ * first zone has the most nodes: 3 + 1 + 1 of five, and 3 + 2 + 1 of six.
+ */
+function zonesOf(nodes: number, round: number): string[] {
+  // The three kinds of storage take turns, too, and each must meet zones.
+  const isTurn = round % 3 === (Math.floor(round / 3) + 1) % 3;
+  if (nodes < 3 || !isTurn && !plan.required.includes("lose zone")) return [];
+  const zones = ["a", "b", "c", "a", "a", "b", "c"];
+  return Array.from({ length: nodes }, (_, at) => zones[at % zones.length]!)
+    .sort();
+}
+
 async function playRound(
   own: Pick<
     RoundOptions,
@@ -231,6 +244,7 @@ async function playRound(
   const databases = hasSeveral ? SEVERAL : [DEFAULT];
   const nodes = options.nodes ||
     (hasSeveral ? random.between(4, 6) : random.pick([3, 5]));
+  const zones = zonesOf(nodes, round);
   const stack = new AsyncDisposableStack();
   let cleaning: Promise<void> | undefined;
   clean = () => cleaning ??= stack.disposeAsync();
@@ -238,6 +252,7 @@ async function playRound(
   const result = await runRound({
     ...own,
     nodes,
+    zones,
     databases,
     settings: { ...random.pick(SETTINGS), ...hasSeveral && SETTINGS_SEVERAL },
     seed: seed + round,
@@ -249,9 +264,10 @@ async function playRound(
   const { counts, violations, faults, elections, snapshots } = result;
   const disks = own.storage === "directories" ? "" : ` on ${own.storage}`;
   const sessions = own.shortSessions ? ", short sessions" : "";
+  const inZones = zones.length > 0 ? ` in the zones ${zones}` : "";
   const longestMs = Math.round(result.longestMs);
   console.log(
-    `round ${round}: ${nodes} nodes, ${databases}${disks}${sessions}, ${faults.length} faults, ` +
+    `round ${round}: ${nodes} nodes${inZones}, ${databases}${disks}${sessions}, ${faults.length} faults, ` +
       `${countText(counts)}, ${elections} elections, ${snapshots} snapshots, ` +
       `longest time without acknowledged write ${longestMs} ms, ` +
       `${result.highestMib ?? "?"} MiB, ${violations.length} violations`,

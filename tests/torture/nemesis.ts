@@ -66,6 +66,7 @@ export const FAULTS = {
   ],
   follower: ["reset follower", "flap follower", "restart follower"],
   session: ["outlast sessions"],
+  zone: ["lose zone"],
   clock: ["clock ahead", "clock behind"],
   database: ["drain", "transfer database", "new database", "split"],
   data: [
@@ -92,12 +93,18 @@ const OVERLAPS: Record<FaultGroup, FaultGroup[]> = {
   follower: [],
   // Sessions expire by log time, which needs a leader.
   session: [],
+  // The other zones must take writes, so they must have no faults.
+  zone: ["client"],
   // A signal would end a process that is starting.
   clock: ["network", "client"],
 };
 
 /** Only few rounds allow these faults, so the deck alone would hardly ever deal them. */
-const RARE: readonly FaultKind[] = ["outlast sessions", "power loss"];
+const RARE: readonly FaultKind[] = [
+  "outlast sessions",
+  "power loss",
+  "lose zone",
+];
 
 export interface NemesisOptions {
   readonly cluster: TestCluster;
@@ -109,6 +116,8 @@ export interface NemesisOptions {
   readonly images: DiskImages | null;
   /** True if the nodes forget a session after a few seconds. */
   readonly shortSessions: boolean;
+  /** The zones of the first nodes; empty in a round without zones. */
+  readonly zones: readonly string[];
   readonly availability: Availability;
   readonly random: Random;
   /** Called when a fault begins. */
@@ -236,23 +245,25 @@ export class Nemesis {
     await databases.settled();
   }
 
-  /** True if the round has the disks, the databases and the sessions that a fault needs. */
+  /** True if the round has the disks, the databases, the sessions and the zones that a fault needs. */
   #allows(kind: FaultKind): boolean {
-    const { databases, disks, images, shortSessions } = this.#options;
+    const { databases, disks, images, shortSessions, zones } = this.#options;
     return (!kind.startsWith("full disk") || disks !== null) &&
       (kind !== "power loss" || images !== null) &&
       (kind !== "outlast sessions" || shortSessions) &&
       (groupOf(kind) !== "database" || databases.names.length > 1) &&
       (kind !== "lose new node" ||
         disks === null && images === null && this.#newNodes < NEW_NODES_MAX) &&
-      // The directory of a small disk can't be moved.
-      (kind !== "wipe majority" || disks === null);
+      (kind !== "lose zone" || zones.length > 0) &&
+      // The directory of a small disk can't be moved. With zones, most nodes may be learners.
+      (kind !== "wipe majority" || disks === null && zones.length === 0);
   }
 
   async #inject<Kind extends FaultKind>(kind: Kind): Promise<void> {
     try {
       // A cluster that is still recovering has no acknowledged writes that a power loss could hit.
-      const waits = groupOf(kind) === "data" || kind === "power loss";
+      const waits = ["data", "zone"].includes(groupOf(kind)) ||
+        kind === "power loss";
       if (waits && !await this.#waitUntilUpToDate()) return;
       await this.#faults[kind].call(this, kind);
     } catch (error) {
@@ -271,6 +282,7 @@ export class Nemesis {
     "kill majority": this.#kill,
     "kill all": this.#kill,
     "power loss": this.#cutPower,
+    "lose zone": this.#loseZone,
     "pause leader": this.#pause,
     "pause follower": this.#pause,
     "pause majority": this.#pause,
@@ -321,6 +333,26 @@ export class Nemesis {
       } else {
         for (const id of victims) await this.#start(id);
       }
+    });
+  }
+
+  /** Kills all nodes of a zone, often the largest. The other zones must take a write meanwhile. */
+  async #loseZone(kind: FaultKind): Promise<void> {
+    const { cluster, onFault, random, zones } = this.#options;
+    const zone = random.pick(zones);
+    const victims = cluster.ids.filter((_, at) => zones[at] === zone);
+    onFault(kind, `${zone}: ${victims.join(", ")}`);
+    await this.#affecting(victims, async () => {
+      await Promise.all(victims.map((id) => cluster.kill(id)));
+      // No client reads or watches this key.
+      const key = new TextEncoder().encode("fill/zone");
+      await eventually(
+        `a write without the zone ${zone}`,
+        () =>
+          cluster.call(random.pick(cluster.running()), "KeyValue.Put", { key }),
+      );
+      await this.#sleep(random.pick([0, 1500, 6000]));
+      await Promise.all(victims.map((id) => this.#start(id)));
     });
   }
 

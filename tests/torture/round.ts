@@ -53,6 +53,8 @@ import { withTimeout } from "../harness/timeout.ts";
 export interface RoundOptions {
   readonly round: number;
   readonly nodes: number;
+  /** The zone of each node; empty for a round without zones. */
+  readonly zones: readonly string[];
   /** The databases of the clients, `default` among them. */
   readonly databases: readonly string[];
   readonly settings: Partial<Settings>;
@@ -125,6 +127,7 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
   const nemesis: Nemesis = new Nemesis({
     ...parts,
     shortSessions: options.shortSessions,
+    zones: options.zones,
     random,
     onViolation: (text) => checks.violate("faults", text),
     onStart: (id) => output.follow(id),
@@ -207,6 +210,7 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
   const mounted = disks ?? images;
   const starting = TestCluster.start({
     nodes,
+    zones: options.zones,
     proxied: true,
     program: options.shortSessions
       ? `${CHECKOUT}tests/torture/short_sessions_node.ts`
@@ -223,7 +227,9 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
   const cluster = await starting;
   const databases = new Databases(cluster, { names, random });
   await databases.create();
-  const availability = new Availability(nodes, performance.now());
+  // With zones, only three nodes may vote, so the faults of any two can stop the cluster.
+  const voters = options.zones.length > 0 ? 3 : nodes;
+  const availability = new Availability(voters, performance.now());
   const clientProcesses = new ClientProcesses({
     cluster,
     workers: Math.max(WORKERS, names.length),

@@ -23,6 +23,7 @@ needs(
     const result = await runRound({
       round: 0,
       nodes: 3,
+      zones: ["a", "b", "c"],
       databases: ["default"],
       settings: { catchUpEntries: 50 },
       storage: "directories",
@@ -32,7 +33,7 @@ needs(
       random: new Random(seed),
       deck: new Deck(new Random(seed, "deck")),
       isSelected: (kind) => !SLOW.includes(kind),
-      required: [],
+      required: ["lose zone"],
       onRecord: () => {},
       stack,
       signal: new AbortController().signal,
