@@ -207,19 +207,9 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
       : random.chance(isPlaced ? 900 : 350)
       ? random.pick(GROUPS)
       : 1);
-  const initialMembers = random.pick(
-    groups > 1 || isPlaced
-      ? [3, 3, 3, 5]
-      : [1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7],
-  );
-  const joining = random.pick(
-    groups > 1 ? [0, 0, 1, 1, 2, 4] : [0, 0, 0, 1, 2],
-  );
-  const zones = drawZones(seed, {
-    nodesMin: initialMembers + joining,
-    changes,
-  });
-  const nodes = zones?.length ?? initialMembers + joining;
+  const { initialMembers, nodesMin } = drawSize(random, { groups, isPlaced });
+  const zones = drawZones(seed, { nodesMin, changes });
+  const nodes = zones?.length ?? nodesMin;
   const idle = groups > 1 && random.chance(400) ? drawIdle(random) : null;
   const firstMs = groups > 1 ? 15_000 : 4000;
   const safetyMs = random.pick([firstMs, 8000, 8000, 15_000, 30_000]);
@@ -271,6 +261,20 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
     hasQueues: false,
     hasIndexes: false,
   });
+}
+
+/** How many nodes bootstrap the cluster, and how many it has at least in the end. */
+function drawSize(
+  random: Random,
+  { groups, isPlaced }: { groups: number; isPlaced: boolean },
+) {
+  const initialMembers = random.pick(
+    groups > 1 || isPlaced
+      ? [3, 3, 3, 5]
+      : [1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7],
+  );
+  const joining = groups > 1 ? [0, 0, 1, 1, 2, 4] : [0, 0, 0, 1, 2];
+  return { initialMembers, nodesMin: initialMembers + random.pick(joining) };
 }
 
 /** Files rot in half of the runs with `damage`, unless the run is aimed at one part of dkv. */

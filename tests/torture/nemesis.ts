@@ -245,7 +245,7 @@ export class Nemesis {
     await databases.settled();
   }
 
-  /** True if the round has the disks, the databases, the sessions and the zones that a fault needs. */
+  /** True if the round has the disks, databases, sessions and zones that a fault needs. */
   #allows(kind: FaultKind): boolean {
     const { databases, disks, images, shortSessions, zones } = this.#options;
     return (!kind.startsWith("full disk") || disks !== null) &&
