@@ -31,6 +31,7 @@ import {
   type GroupId,
   type GroupPlacement,
   type HostId,
+  isMoving,
 } from "../../store/catalogue.ts";
 import type { PlacedReplica } from "../../proto/generated/entry.ts";
 import {
@@ -302,7 +303,7 @@ export class Redundancy {
     // With one or two replicas, a majority is all of them.
     const count = group.replicas.length;
     return count < 3 && count >= Math.min(wanted, nodes.length) &&
-      group.former.length === 0 && this.#spare(group) === 0;
+      !isMoving(group) && this.#spare(group) === 0;
   }
 
   /**
@@ -317,7 +318,7 @@ export class Redundancy {
         // It is normal that the replicas of a new group don't vote yet. During a move, the same
         // goes for the new replica, and the old replica may no longer vote. So all these replicas
         // only count as unavailable if their node is down.
-        const mayNotVote = isNew || isReplacement(replica, group) ||
+        const mayNotVote = isNew || isIncoming(replica, group) ||
           group.former.includes(replica);
         return mayNotVote
           ? !this.#options.isUp(host)
@@ -645,7 +646,7 @@ export class Redundancy {
     const { id, host } = replica;
     // The new replica of a move only becomes a voter once it has the data. So no majority depends
     // on that replica while it is still copying.
-    const votes = isReplacement(replica, group) ||
+    const votes = isIncoming(replica, group) ||
       this.#votes(group.id, { host, epoch: epochOf(replica) });
     return this.#shortfall(group.id, { id, host, votes });
   }
@@ -709,18 +710,22 @@ function waitReason(
     `Keep the data directory of ${nodes} until that is corrected`;
 }
 
-/** True for a new replica that takes the place of another one in a move that isn't complete. */
-function isReplacement(replica: PlacedReplica, group: GroupPlacement): boolean {
-  return group.former.length > 0 && epochOf(replica) === group.epoch;
+/** True for the new replica of a move that isn't complete, whether or not it replaces another. */
+function isIncoming(replica: PlacedReplica, group: GroupPlacement): boolean {
+  return isMoving(group) && epochOf(replica) === group.epoch;
 }
 
 /**
  * The sets of voters that a group may have at the moment. During a move, only the group's leader
  * knows whether the old or the new replica is the voter, so each possible set needs a majority. If
  * the move was redirected, there are several former replicas, and any one of them may be the voter.
+ * If the new replica replaces none, the group votes either with it or without it.
  */
 function voterSetsOf(group: GroupPlacement): (readonly PlacedReplica[])[] {
   const { replicas, former } = group;
-  const staying = replicas.filter((replica) => !isReplacement(replica, group));
+  const staying = replicas.filter((replica) => !isIncoming(replica, group));
+  if (former.length === 0 && staying.length < replicas.length) {
+    return [replicas, staying];
+  }
   return [replicas, ...former.map((replica) => [...staying, replica])];
 }

@@ -134,6 +134,44 @@ Deno.test("redundancy: a member must stay if a group has no majority without it"
   }
 });
 
+Deno.test("redundancy: an added replica costs a group nothing while it copies the data", () => {
+  for (
+    const [hosts, down, spare, needed] of [
+      ["a", "", 0, "a e"],
+      ["a b", "", 0, "a b"],
+      ["a b", "a", -1, "a b e"],
+      ["a b c", "", 1, ""],
+      ["a b c", "a", 0, "b c e"],
+      // The new replica may have become a voter before its node went down.
+      ["a b c", "e", 0, "a b c"],
+      ["a b c d", "", 1, ""],
+    ] as const
+  ) {
+    const { catalogue, place, redundancy, report, state, up } = clusterOf(
+      hosts,
+    );
+    place(`${hosts} e`);
+    report("e", "g1");
+    up.delete(down);
+    const message = `${hosts}, without ${down}`;
+    assertEquals(state(), [spare, needed], message);
+    assertEquals(redundancy.healthOf(catalogue.group("g1")!), {
+      unavailable: down === "" ? [] : [down],
+      lacksMajority: spare < 0,
+    }, message);
+  }
+});
+
+Deno.test("redundancy: a group isn't replicated until its second replica has the data", () => {
+  const { place, redundancy, report, settle } = clusterOf("a");
+  place("a b");
+  report("b", "g1");
+  assertEquals(redundancy.isReplicated, false);
+  report("b");
+  settle();
+  assertEquals(redundancy.isReplicated, true);
+});
+
 Deno.test("redundancy: a replica doesn't count if it is full, silent or behind", () => {
   const { catalogue, lead, redundancy, send, state } = clusterOf("a b c");
   send("c", { isFull: true });
