@@ -66,7 +66,9 @@ export function zoneVerdictOf(
 /** Names the running nodes without a zone, if there are any. They count as lost with each zone. */
 function withoutZoneText(members: readonly ZoneMember[]): string[] {
   const nodes = nodesOf(
-    members.filter(({ zone, isRunning }) => isRunning && zone === undefined),
+    members.filter(({ zone, isStarted, isRunning }) =>
+      isStarted && isRunning && zone === undefined
+    ),
   );
   if (nodes.length === 0) return [];
   return [`${listed(nodes)} ${nodes.length === 1 ? "has" : "have"} no zone`];

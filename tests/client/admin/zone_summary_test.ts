@@ -44,6 +44,8 @@ Deno.test("zone summary: names the zones, their shards, and the running nodes wi
     { ...UP, nodeId: "n1", zone: "east" },
     { ...UP, nodeId: "n2" },
     { ...DOWN, nodeId: "n3" },
+    // It is joining, and the members learn its zone only afterwards.
+    { ...UP, nodeId: "n4", isStarted: false },
   ];
   assertEquals(zoneVerdictOf([SAFE, EXPOSED], members), {
     type: "stops",
