@@ -12,7 +12,7 @@ import type {
   StatusResponse,
   ZoneLoss,
 } from "../proto/generated/kvstore.ts";
-import { membersOf } from "../replicate/members.ts";
+import { isVoter, membersOf } from "../replicate/members.ts";
 import type { Configuration } from "../replicate/message.ts";
 import type { DiskSpace } from "./disk_space.ts";
 import { nodeOfMember } from "./peer/identity.ts";
@@ -64,11 +64,14 @@ export interface StatusFacts {
 export function statusOf(node: StatusFacts, config: Config) {
   const { cluster } = config;
   const { main, readiness: { isReady, reason }, weakest } = node;
-  const memberCount = membersOf(main.latestConfiguration).length;
+  const configuration = main.latestConfiguration;
+  const members = membersOf(configuration);
+  const memberCount = members.length;
   return {
     cluster,
     clusterId: main.clusterId,
     memberCount,
+    learnerCount: members.filter((id) => !isVoter(configuration, id)).length,
     isForDevelopment: memberCount === 1 && isForDevelopment(config),
     restoredRevision: main.restoredRevision,
     defaultAppliedIndex: main.appliedIndex,

@@ -103,15 +103,20 @@ export class ClusterChoice {
    * True if the client may choose the cluster of this status, although that cluster has not
    * responded at a majority of the addresses. No other cluster may have responded, and the silent
    * addresses must plausibly be members of this cluster that are down. That is not plausible if the
-   * cluster has too few members, or if it has a leader although most addresses are silent.
+   * cluster has too few members, or if it has a leader although most addresses are silent. A
+   * leader needs no learners, so they excuse as many silent addresses: a lost zone may have had
+   * most of the nodes, but few voters.
    */
-  #isEnough({ clusterId, memberCount, leader }: NodeStatus): boolean {
+  #isEnough(
+    { clusterId, memberCount, learnerCount, leader }: NodeStatus,
+  ): boolean {
     const count = this.#count(clusterId);
     const half = this.#addresses.length / 2;
     if (count < this.#statuses.size) return false;
     // A program that uses the default addresses may well run just one node, at the first address.
     if (this.#addresses.join() === DEFAULT_ENDPOINTS) return true;
-    return memberCount > half && (count >= half || leader === "");
+    return memberCount > half &&
+      (count + learnerCount >= half || leader === "");
   }
 
   #refusal(): DkvError {

@@ -7642,6 +7642,8 @@ export interface StatusResponse {
    * of users, databases and members. 0 for a client that must log in first.
    */
   readonly defaultAppliedIndex: number;
+  /** How many of the members don't vote. It needs no login. Nodes of 0.3.0 report 0. */
+  readonly learnerCount: number;
   /** Says that the node's clock differs from the clocks of a majority. Usually empty. */
   readonly clockWarning: string;
   /** The Unix time in milliseconds by the clocks of a majority. */
@@ -7743,6 +7745,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $restoredRevision: StatusResponse["restoredRevision"] = 0;
   let $databaseId: StatusResponse["databaseId"] = "";
   let $defaultAppliedIndex: StatusResponse["defaultAppliedIndex"] = 0;
+  let $learnerCount: StatusResponse["learnerCount"] = 0;
   let $clockWarning: StatusResponse["clockWarning"] = "";
   let $timeMs: StatusResponse["timeMs"] = 0;
   let $messages: StatusResponse["messages"] = 0;
@@ -7962,6 +7965,10 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $memberCount = reader.int64();
         break;
       }
+      case 440: {
+        $learnerCount = reader.int64();
+        break;
+      }
       case 416: {
         $restoredRevision = reader.int64();
         break;
@@ -7992,11 +7999,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 170, 171, 172, 173, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 200, 30, 31, 120, 140, 141, 190, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 170, 171, 172, 173, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 200, 30, 31, 120, 140, 141, 190, 142, 63, 64, 24, 25, 50, 51, 55, 52, 85, 53, 54, 100]);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases, availableBytes: $availableBytes, copyLacksBytes: $copyLacksBytes, setAsideBytes: $setAsideBytes, nodesWithoutCopyRoom: $nodesWithoutCopyRoom, isForDevelopment: $isForDevelopment, zoneLosses: $zoneLosses };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, learnerCount: $learnerCount, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases, availableBytes: $availableBytes, copyLacksBytes: $copyLacksBytes, setAsideBytes: $setAsideBytes, nodesWithoutCopyRoom: $nodesWithoutCopyRoom, isForDevelopment: $isForDevelopment, zoneLosses: $zoneLosses };
 }
 
 /** What the loss of all nodes of a zone would stop. A node without a zone counts as lost, too. */

@@ -86,11 +86,12 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
     }
     // `notReady` and `warning` need no login, because `/readyz` shows them to everyone.
     const { role, leader, notReady, warning, shards, proxies, database } = all;
-    const { clusterId, memberCount, restoredRevision } = all;
+    const { clusterId, memberCount, learnerCount, restoredRevision } = all;
     return {
       ...EMPTY_STATUS,
       clusterId,
       memberCount,
+      learnerCount,
       restoredRevision,
       timeMs: all.timeMs,
       databaseId: all.databaseId,

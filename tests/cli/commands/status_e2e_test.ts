@@ -43,6 +43,7 @@ Deno.test("status: lag is counted from the highest index", () => {
     cluster: "x",
     clusterId: "c",
     memberCount: 3,
+    learnerCount: 0,
     restoredRevision: 0,
     databaseId: "default/0",
     defaultAppliedIndex: 0,

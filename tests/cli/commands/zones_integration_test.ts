@@ -55,6 +55,41 @@ clusterTest(
 );
 
 clusterTest(
+  "zones: a new client connects without the zone that has most of the nodes",
+  {
+    nodes: 5,
+    inProcess: true,
+    zones: ["east", "east", "east", "north", "west"],
+  },
+  async (cluster) => {
+    await createDatabase(cluster, { name: "orders" });
+    const root = { user: "root", password: "correct horse battery staple" };
+    await statusWith(
+      cluster,
+      "survives the loss of 1 node, or of any one zone",
+    );
+    {
+      await using admin = await connect(cluster.addresses);
+      const users = new Users(admin);
+      await users.add(root.user, root.password);
+      await users.grantRole(root.user, "root");
+      await users.enableAuth();
+    }
+    for (const id of cluster.ids.slice(0, 3)) await cluster.stop(id);
+    // Without a leader, a client would expect most of its addresses to be silent.
+    await cluster.ready("node4");
+    await cluster.ready("node5");
+    await using kv = await connect(cluster.addresses, {
+      ...root,
+      database: "orders",
+      timeoutMs: 20_000,
+    });
+    await kv.put("a", "1");
+    assertEquals((await kv.get("a"))?.text(), "1");
+  },
+);
+
+clusterTest(
   "zones: the status names the database that needs a zone, but only to its users",
   THREE_ZONES,
   async (cluster) => {

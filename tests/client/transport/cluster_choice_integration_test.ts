@@ -25,9 +25,16 @@ import { GrpcClient } from "../../harness/grpc_client.ts";
 /** What is at an address; null if nothing responds. */
 type Node = Partial<NodeStatus> | null;
 
-const A = { clusterId: "a", memberCount: 3, leader: "n", restoredRevision: 0 };
+const A = {
+  clusterId: "a",
+  memberCount: 3,
+  learnerCount: 0,
+  leader: "n",
+  restoredRevision: 0,
+};
 const B = { ...A, clusterId: "b" };
 const ALONE = { ...B, memberCount: 1 };
+const ZONED = { ...A, memberCount: 5, learnerCount: 2 };
 const RESTORED = { ...B, restoredRevision: 7 };
 
 function choiceOf(count: number, id?: string): ClusterChoice {
@@ -66,6 +73,13 @@ Deno.test("cluster choice: a majority of the addresses decides, unless members e
       [[{ ...A, clusterId: "" }, A, A], "NO_LEADER a a"],
       [[A, null], "a -"],
       [[{ ...A, leader: "" }, null, null], "a - -"],
+      [[null, null, null, ZONED, ZONED], "- - - a a"],
+      [[null, null, ZONED], "- - a"],
+      [[null, null, B, ZONED, ZONED], "- - NO_LEADER NO_LEADER NO_LEADER"],
+      [
+        [{ ...B, memberCount: 4, learnerCount: 1 }, null, null, null, null],
+        "NO_LEADER - - - -",
+      ],
     ] satisfies [Node[], string][]
   ) assertEquals(await ask(choiceOf(nodes.length), nodes), expected);
 });
