@@ -98,9 +98,10 @@ export function changeByZone(
  * The leader comes first, which saves an election. The other running voters come before the
  * learners, so a vote only moves if its voter is down, and doesn't move back.
  *
- * A node that has restarted during the outage of a zone may not know the zone of the members that
- * are down. These members count as one zone. If that is wrong, it costs no running voter its vote,
- * because {@linkcode changeByZone} only demotes one while all chosen voters run.
+ * A node may not know the zones of the voters that have been down since it started. These voters
+ * count as one more zone, which may be wrong. So if three zones are known, they don't count towards
+ * a larger number of voters, of which their real zone could get half. And no running voter loses
+ * its vote to them, because {@linkcode changeByZone} only demotes one while all chosen voters run.
  */
 function votersByZone(
   configuration: Configuration,
@@ -119,9 +120,12 @@ function votersByZone(
     ...followers.filter((member) => !isRunning(member)),
   ];
   const zones = Map.groupBy(candidates, zoneOf);
+  const located = candidates.filter((member) => zoneOf(member) !== undefined);
+  const hasEnoughZones = new Set(located.map(zoneOf)).size >= ZONED_VOTERS_MIN;
   for (let count = LIMITS.votersMax; count >= ZONED_VOTERS_MIN; count -= 2) {
     const perZoneMax = (count - 1) / 2;
-    const allowed = candidates.filter((member) =>
+    const pool = hasEnoughZones && count > voters.length ? located : candidates;
+    const allowed = pool.filter((member) =>
       zones.get(zoneOf(member))!.indexOf(member) < perZoneMax
     );
     if (allowed.length >= count) return allowed.slice(0, count);

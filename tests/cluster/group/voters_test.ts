@@ -34,6 +34,14 @@ function factsWithout(down: readonly MemberId[] = []): MemberFacts {
   };
 }
 
+/** The facts of a leader that has started since these members went down. */
+function restartedWithout(down: readonly MemberId[]): MemberFacts {
+  return {
+    ...factsWithout(down),
+    zoneOf: (member) => down.includes(member) ? undefined : zoneOf(member),
+  };
+}
+
 /** The configuration after the change that is due. */
 function adjusted(before: Configuration, facts: MemberFacts): Configuration {
   const change = voterChange(before, facts);
@@ -106,13 +114,9 @@ Deno.test("voters: while members are down, a change keeps the spare voters, and 
       const known = factsWithout(down);
       const { isRunning } = known;
       if (!hasQuorum(before, isRunning)) continue;
-      const restarted: MemberFacts = {
-        ...known,
-        zoneOf: (member) => isRunning(member) ? zoneOf(member) : undefined,
-      };
       const spareOf = ({ voters }: Configuration) =>
         voters.filter(isRunning).length - (voters.length >> 1);
-      for (const facts of [known, restarted]) {
+      for (const facts of [known, restartedWithout(down)]) {
         const after = adjusted(before, facts);
         const text = `${before.voters} became ${after.voters} without ${down}`;
         const { promote, demote } = voterChange(before, facts);
@@ -122,6 +126,25 @@ Deno.test("voters: while members are down, a change keeps the spare voters, and 
           assert(survivesEachZone(after.voters), text);
         } else assert(spareOf(after) >= spareOf(before), text);
         assertEquals(voterChange(after, facts), NO_CHANGE, text);
+      }
+    }
+  }
+});
+
+Deno.test("voters: a leader that doesn't know the zones of stopped members gives no zone half", () => {
+  for (const before of groupsOf([...SMALL, "421", "331"])) {
+    if (!survivesEachZone(before.voters)) continue;
+    for (const down of subsetsOf(before.voters)) {
+      const facts = restartedWithout(down);
+      if (!hasQuorum(before, facts.isRunning)) continue;
+      const after = adjusted(before, facts);
+      for (const lost of "abcd") {
+        const remains = (id: MemberId) =>
+          facts.isRunning(id) && zoneOf(id) !== lost;
+        assert(
+          hasQuorum(after, remains) || !hasQuorum(before, remains),
+          `${before.voters} became ${after.voters} without ${down}`,
+        );
       }
     }
   }
@@ -152,12 +175,11 @@ Deno.test("voters: a voter that only lags keeps its vote, and so do the others",
   assertEquals(voterChange(group("a1 a2 a3 b1 c1"), facts), NO_CHANGE);
 });
 
-Deno.test("voters: a leader that doesn't know the zone of a stopped voter promotes nobody", () => {
-  const facts: MemberFacts = {
-    ...factsWithout(["c1"]),
-    zoneOf: (member) => member === "c1" ? undefined : zoneOf(member),
-  };
-  assertEquals(voterChange(group("a1 b1 c1", "a2 a3"), facts), NO_CHANGE);
+Deno.test("voters: a leader that doesn't know the zone of a stopped voter doesn't add voters", () => {
+  const before = group("a1 b1 c1", "a2 a3");
+  assertEquals(voterChange(before, restartedWithout(["c1"])), NO_CHANGE);
+  const after = adjusted(before, restartedWithout(["a1"]));
+  assertEquals(after.voters, ["a2", "b1", "c1"]);
 });
 
 Deno.test("voters: held and invited learners get no vote", () => {
