@@ -93,7 +93,8 @@ export interface NodePlaces {
   isUp(host: HostId): boolean;
   /** The `host:port` of another node; undefined if it is unknown. */
   of(nodeId: string): string | undefined;
-  zoneOf(nodeId: string): string | null;
+  /** Null if the node has no zone; undefined if its zone is unknown. */
+  zoneOf(nodeId: string): string | null | undefined;
 }
 
 export interface BalancingOptions {
@@ -265,7 +266,7 @@ export class Balancing {
         : addresses.of(nodeId) ?? nodeId;
       const parsed = parseHostPort(address);
       const machine = typeof parsed === "string" ? address : parsed.host;
-      return { host, machine, zone: addresses.zoneOf(nodeId) };
+      return { host, machine, zone: addresses.zoneOf(nodeId) ?? null };
     });
   }
 

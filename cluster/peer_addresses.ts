@@ -221,21 +221,16 @@ export class PeerAddresses {
     return this.#current.get(nodeId);
   }
 
-  /** The zone that a node has reported, or else its zone in the configuration file. */
-  zoneOf(nodeId: NodeId): string | null {
-    return this.#zones.get(nodeId) ??
-      this.#options.config.nodes.find(({ id }) => id === nodeId)?.zone ??
-      null;
-  }
-
   /**
-   * Like {@linkcode zoneOf}, but null only if the node itself says that it has no zone. Undefined
-   * if it hasn't connected since this node started, and the configuration file names no zone.
+   * The zone that a node has reported, or else its zone in the configuration file. Null only if the
+   * node itself says that it has no zone. Undefined if it hasn't connected since this node started,
+   * and the file names no zone.
    */
-  knownZoneOf(nodeId: NodeId): string | null | undefined {
-    if (nodeId === this.#options.identity.nodeId) return this.zoneOf(nodeId);
+  zoneOf(nodeId: NodeId): string | null | undefined {
+    const { config, identity } = this.#options;
     if (this.#zones.has(nodeId)) return this.#zones.get(nodeId);
-    return this.zoneOf(nodeId) ?? undefined;
+    const zone = config.nodes.find(({ id }) => id === nodeId)?.zone;
+    return nodeId === identity.nodeId ? zone : zone ?? undefined;
   }
 
   /**

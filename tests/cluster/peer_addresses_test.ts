@@ -17,6 +17,7 @@ import { helloOf } from "./peer/test_peer.ts";
 const FILE = ["node1", "node2", "node3", "node9"].map((id) => ({
   id,
   address: `127.0.0.1:${id.slice(4)}`,
+  ...id === "node2" && { zone: "in-the-file" },
 }));
 const CONFIG = parseConfig(
   JSON.stringify({ cluster: "dkv", nodes: FILE }),
@@ -296,13 +297,16 @@ Deno.test("peer addresses: a listed node joins by itself, but not after its remo
   assertEquals(isListed(unlisted, "node4"), false);
 });
 
-Deno.test("peer addresses: a node's own zone is remembered while it is down", () => {
+Deno.test("peer addresses: a node's own zone overrides the file, also while it is down", () => {
   const node = new Fixture();
+  assertEquals(node.addresses.zoneOf("node2"), "in-the-file");
   node.connect(hello("node2", { memberId: "node2", zone: "rack-2" }));
   node.addresses.disconnected("node2");
   assertEquals(node.addresses.zoneOf("node2"), "rack-2");
   node.connect(hello("node2", { memberId: "node2" }));
   assertEquals(node.addresses.zoneOf("node2"), null);
+  assertEquals(node.addresses.zoneOf("node1"), null, "this node has none");
+  assertEquals(node.addresses.zoneOf("node3"), undefined, "it never connected");
 });
 
 /** node2 was moved, and node4 was added. The file doesn't list node4. */
