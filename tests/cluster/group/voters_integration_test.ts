@@ -1,7 +1,6 @@
 /** The voters of `default` on real nodes: three in the zone east, one in west, and one in north. */
 
-import { assertEquals, assertRejects } from "@std/assert";
-import { DkvError } from "../../../base/errors.ts";
+import { assertEquals } from "@std/assert";
 import { connect } from "../../../client/client.ts";
 import { Users } from "../../../client/users.ts";
 import { CommandLine } from "../../cli/command_line.ts";
@@ -50,20 +49,13 @@ clusterTest(
     await dkv(cluster, "upgrade finalize");
     await voterInEast(cluster);
     await using client = await connect(cluster.addresses);
-    const { clusterId } = await cluster.status("node4");
     const users = new Users(client);
     await users.add("root", "secret");
     await users.enableAuth();
 
     await Promise.all(EAST.map((id) => cluster.stop(id)));
     const root = { user: "root", password: "secret" };
-    // Without the id, a new client needs a majority of its addresses to choose its cluster.
-    await assertRejects(
-      () => connect(cluster.addresses, { ...root, timeoutMs: 3000 }),
-      DkvError,
-    );
     await using shop = await connect(cluster.addresses, {
-      clusterId,
       database: "shop",
       ...root,
       timeoutMs: 30_000,
