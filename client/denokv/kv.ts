@@ -142,12 +142,16 @@ export async function openKv(
  * A database with the methods of `Deno.Kv`. {@linkcode openKv} returns one. Each method throws a
  * `TypeError` for an invalid key or value, a `DkvError` if the cluster refuses or doesn't respond
  * within the timeout, and a `BadResource` after `close`. Calls on the same key take effect in the
- * order in which they were made.
+ * order in which they were made. As in the adapters, the client's timeout is a fixed limit for each
+ * call, so under overload, the excess fails with OVERLOADED.
  */
 export class Kv implements Disposable, AsyncDisposable {
   readonly #client: Client;
   readonly #options: KvOptions;
+  /** For watches and listeners, which must outlast an overload. */
   readonly #keys: Keyspace;
+  /** The same keys, for the program's calls. These can't name a timeout, so it is a fixed limit. */
+  readonly #limitedKeys: Keyspace;
   readonly #queue: Queue;
   readonly #listeners: Promise<QueueListener>[] = [];
   readonly #closing = Promise.withResolvers<void>();
@@ -162,6 +166,7 @@ export class Kv implements Disposable, AsyncDisposable {
     this.#client = client;
     this.#options = options;
     this.#keys = client.prefix(`denokv/${options.name}/`);
+    this.#limitedKeys = this.#keys.withFixedTimeout();
     this.#queue = this.#keys.prefix(fromLatin1(DENO_KV_QUEUES)).queue(
       DENO_KV_QUEUE,
     );
@@ -183,13 +188,20 @@ export class Kv implements Disposable, AsyncDisposable {
   ): Promise<{ [K in keyof T]: KvEntryMaybe<T[K]> }> {
     this.#checkOpen();
     checkConsistency(options?.consistency);
+    return await this.#read<T>(keys, this.#limitedKeys);
+  }
+
+  async #read<T extends readonly unknown[]>(
+    keys: readonly [...{ [K in keyof T]: KvKey }],
+    from: Keyspace,
+  ): Promise<{ [K in keyof T]: KvEntryMaybe<T[K]> }> {
     // Deno KV reads the empty key as absent, but dkv refuses that key. So this reads a reserved key
     // in its place, which never exists either.
     const encoded = keys.map(toKey).map((key) =>
       key.length > 0 ? key : DENO_KV_QUEUES
     );
     const asked = [...keys]; // The program may reuse its array while the call waits.
-    const entries = (await this.#keys.getMany(encoded)).map((entry, at) =>
+    const entries = (await from.getMany(encoded)).map((entry, at) =>
       entry
         ? fromEntry(entry, this.#options.serializer)
         : { key: asked[at]!, value: null, versionstamp: null }
@@ -231,7 +243,7 @@ export class Kv implements Disposable, AsyncDisposable {
   ): KvListIterator<T> {
     return new KvListIterator<T>(
       {
-        list: (options) => (this.#checkOpen(), this.#keys.list(options)),
+        list: (options) => (this.#checkOpen(), this.#limitedKeys.list(options)),
         decode: (entry) => fromEntry(entry, this.#options.serializer),
       },
       selector,
@@ -284,7 +296,7 @@ export class Kv implements Disposable, AsyncDisposable {
       write: (
         write,
       ) => (this.#checkOpen(),
-        atomicWrite(this.#client, { ...write, database })),
+        atomicWrite(this.#limitedKeys, { ...write, database })),
     });
   }
 
@@ -340,7 +352,7 @@ export class Kv implements Disposable, AsyncDisposable {
         await Promise.all(watches.map((watch) => watch.started()));
         while (failure === undefined) {
           changed = Promise.withResolvers();
-          const entries = await this.getMany<T>(keys);
+          const entries = await this.#read<T>(keys, this.#keys);
           const state = entries.map(({ versionstamp }) => versionstamp ?? "-")
             .join();
           if (state !== last) yield entries;
@@ -412,10 +424,10 @@ export class Kv implements Disposable, AsyncDisposable {
  * of their database.
  */
 function atomicWrite(
-  client: Client,
+  keyspace: Keyspace,
   write: AtomicWriteRequest,
 ): Promise<AtomicWriteResponse> {
-  const requests = requestsOf(client).within(`denokv/${write.database}/`);
+  const requests = requestsOf(keyspace);
   const { prefix } = requests;
   const keys = [...write.checks, ...write.mutations].map(({ key }) =>
     prefix.key(key)
@@ -423,6 +435,7 @@ function atomicWrite(
   const shardHash = requests.shardHashOf("");
   const { pipeline } = requests.shards.at(shardHash);
   return pipeline.submit({ type: "atomicWrite", ...write }, {
+    ...requests.limited({}),
     write: true,
     shardHash,
     targets: keys.concat(write.enqueues?.[0]?.queue ?? []),

@@ -8,6 +8,8 @@ import { DkvError } from "../../../base/errors.ts";
 import { keysOf } from "../../../client/adapters/adapter_keys.ts";
 import { KeyvDkv } from "../../../client/adapters/keyv.ts";
 import { type Client, connect } from "../../../client/client.ts";
+import { Kv } from "../../../client/denokv/kv.ts";
+import { defaultSerializer } from "../../../client/denokv/serializer.ts";
 import { requestsOf } from "../../../client/key_reader.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
 import { type FakeCall, serveFake } from "../fake_node.ts";
@@ -275,7 +277,15 @@ test("each call of an adapter has the client's timeout as a fixed limit", async 
     perTick: 1500,
     ticks: 1,
   });
+  const denoKv = new Kv(kv, {
+    name: "default",
+    serializer: defaultSerializer(),
+    concurrency: 1,
+  });
   const calls = {
+    denoKvGet: denoKv.get(["a"]),
+    denoKvSet: denoKv.set(["b"], ""),
+    denoKvList: Array.fromAsync(denoKv.list({ prefix: ["c"] })),
     keyv: new KeyvDkv({ client: kv }).set("a", ""),
     get: keys.get("a"),
     getMany: keys.getMany(["b", "c"]),
