@@ -322,6 +322,7 @@ export class NodeHost<N extends Network = Network> {
   /** Connects to the other nodes and starts the timers. */
   start(): void {
     this.addresses.checkMembers();
+    this.addresses.recordStart();
     this.peers.start();
     this.#ticker.start();
   }

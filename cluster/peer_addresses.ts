@@ -101,6 +101,8 @@ export class PeerAddresses {
   #current: ReadonlyMap<NodeId, string> = new Map();
   /** The removed nodes of the file, which {@linkcode current} has last left out. */
   #removed: readonly NodeId[] = [];
+  /** The address at which the data directory was last used, if it has moved; otherwise null. */
+  readonly #movedFrom: string | null;
   readonly #isDraining = (nodeId: NodeId) =>
     this.#options.main.catalogue.isDraining(nodeId);
 
@@ -109,8 +111,7 @@ export class PeerAddresses {
     this.#file = new Map(
       options.config.nodes.map(({ id, address }) => [id, address]),
     );
-    this.#noticeMove();
-    this.#warnIfUnlisted();
+    this.#movedFrom = this.#noticeMove();
   }
 
   get #own(): NodeAddress {
@@ -119,20 +120,33 @@ export class PeerAddresses {
   }
 
   /** Makes the stored addresses stale if the data directory was last used at another address. */
-  #noticeMove(): void {
-    const { main, stale, config, directory, logger } = this.#options;
+  #noticeMove(): string | null {
+    const { main, stale } = this.#options;
     const stored = [main.appliedConfiguration, main.latestConfiguration]
       .flatMap(({ places = [] }) => places)
       .map(({ member, address }) => ({
         nodeId: nodeOfMember(member),
         address,
       }));
-    const previous = stale.startAt(this.#own, stored);
-    if (previous === null) return;
-    logger.info(
-      `${directory} was last used at ${previous}, and may be a copy. So this node looks for the ` +
-        `other members at their addresses in ${config.path || "--nodes"}`,
-    );
+    return stale.startAt(this.#own, stored);
+  }
+
+  /**
+   * Saves this node's address. Call once the node listens there: a start that fails because of a
+   * wrong address must not count as a move.
+   */
+  recordStart(): void {
+    const { stale, config, directory, logger } = this.#options;
+    stale.save();
+    if (this.#movedFrom !== null) {
+      logger.info(
+        `${directory} was last used at ${this.#movedFrom}, and may be a copy. So this node looks ` +
+          `for the other members at their addresses in ${
+            config.path || "--nodes"
+          }`,
+      );
+    }
+    this.#warnIfUnlisted();
   }
 
   /**

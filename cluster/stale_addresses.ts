@@ -42,6 +42,7 @@ export class StaleAddresses {
   /** Null until the directory has been used at an address. */
   #address: string | null;
   #stale: ReadonlySet<string>;
+  #isSaved = true;
 
   /** @throws {DkvError} DATA_CORRUPT */
   constructor(directory: string, files = { readJson, writeJson }) {
@@ -65,7 +66,8 @@ export class StaleAddresses {
   /**
    * Call at each start, with the addresses that the cluster has stored. They become stale if the
    * node has another address than at its last start, unless the cluster expects the node here. In
-   * that case of a move, the result is the previous address, and otherwise null.
+   * that case of a move, the result is the previous address, and otherwise null. Nothing is written
+   * until {@linkcode save}.
    */
   startAt(own: NodeAddress, stored: readonly NodeAddress[]): string | null {
     const previous = this.#address;
@@ -77,7 +79,7 @@ export class StaleAddresses {
       ? [...entries, entryOf({ ...own, address: previous })]
       : [];
     this.#stale = this.#changed(left, [own]);
-    this.#save();
+    this.#isSaved = false;
     return hasMoved ? previous : null;
   }
 
@@ -94,7 +96,8 @@ export class StaleAddresses {
     const before = this.text;
     this.#stale = this.#changed(learned.split(",").filter(Boolean), confirmed);
     if (this.text === before) return false;
-    this.#save();
+    this.#isSaved = false;
+    this.save();
     return true;
   }
 
@@ -108,9 +111,13 @@ export class StaleAddresses {
   }
 
   /** A full disk must not keep the node from starting. Its next start then sees the move again. */
-  #save(): void {
+  save(): void {
+    if (this.#isSaved) return;
     const saved = { address: this.#address, stale: [...this.#stale] };
-    unlessFull(() => this.#writeJson(this.#path, saved));
+    unlessFull(() => {
+      this.#writeJson(this.#path, saved);
+      this.#isSaved = true;
+    });
   }
 }
 

@@ -82,6 +82,7 @@ class Fixture {
       onAddresses: () => this.onAddresses(),
       logger: { info: () => {}, warn: log, error: log },
     });
+    this.addresses.recordStart();
   }
 
   change(latest: Configuration, applied: Configuration = latest): void {

@@ -310,7 +310,11 @@ clusterTest(
         /Cannot listen on .*another process/,
       ],
     ];
+    const remembered = () =>
+      Deno.readTextFileSync(`${cluster.dataDir("node3")}/address.json`);
+    const before = remembered();
     for (const [spec, says] of starts) assertMatch(await refusalOf(spec), says);
+    assertEquals(remembered(), before);
     await cluster.restart("node3");
     await cluster.agreed();
   },
