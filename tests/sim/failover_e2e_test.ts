@@ -21,7 +21,12 @@ function newCluster(
   const cluster = new Cluster({
     ...plan,
     ...{ nodes, initialMembers: nodes, hostNames: nodes },
-    ...{ noticeMs, denoKvClients: 0, hasAdministrator: false },
+    ...{
+      noticeMs,
+      denoKvClients: 0,
+      hasAdministrator: false,
+      hasResizes: false,
+    },
     databases: plan.databases.map((one) => ({ ...one, replicas: nodes })),
     balancer: { unevenMs: Infinity },
     settings,

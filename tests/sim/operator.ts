@@ -24,8 +24,6 @@ export class Operator {
   readonly #random: Random;
   readonly #upgrades: Random;
   readonly #resizes: Random;
-  /** True in the runs in which the numbers of replicas change. */
-  readonly #isResizing: boolean;
   /** The machine whose disk the rollout has replaced last. */
   #replaced: Machine | null = null;
   /** The machines that run on a wrong directory. */
@@ -36,7 +34,6 @@ export class Operator {
     this.#random = new Random(cluster.plan.seed, "operator");
     this.#upgrades = new Random(cluster.plan.seed, "upgrades");
     this.#resizes = new Random(cluster.plan.seed, "resizes");
-    this.#isResizing = this.#resizes.chance(250);
   }
 
   /** Describes what the operator still waits for; undefined if nothing. */
@@ -73,7 +70,9 @@ export class Operator {
       this.change({ type: "createDatabase", ...database, quota: UNLIMITED });
     }
     this.#deleteLostDatabases();
-    if (this.#isResizing && this.#resizes.chance(100)) this.#resize();
+    if (this.#cluster.plan.hasResizes && this.#resizes.chance(100)) {
+      this.#resize();
+    }
     for (const machine of this.#cluster.machines) {
       if (this.#random.chance(200)) this.#repair(machine);
       this.#upgrade(machine);

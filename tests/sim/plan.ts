@@ -132,6 +132,8 @@ export interface Plan {
   readonly hostNames: number;
   /** The zone of each node; null in a run without zones. */
   readonly zones: readonly string[] | null;
+  /** True if the operator keeps changing the databases' numbers of replicas. */
+  readonly hasResizes: boolean;
   readonly databases: readonly DatabasePlan[];
   readonly balancer: Partial<BalancerOptions>;
   /** The nodes first start at random times up to this. */
@@ -233,6 +235,7 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
     nodes,
     initialMembers,
     zones,
+    hasResizes: new Random(seed, "has resizes").chance(250),
     // A machine is in one zone.
     hostNames: random.chance(300) && zones === null
       ? random.between(Math.ceil(nodes / 2), nodes)
