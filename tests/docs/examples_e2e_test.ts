@@ -60,10 +60,6 @@ export function expectExit() {
 
 /** Methods of the client without an example in their docstring. Only shrinks. */
 const METHODS_WITHOUT: readonly string[] = [
-  // Internal.
-  "constructor",
-  "constructor",
-  "constructor",
   // Every example ends with it.
   "close",
 ];
@@ -215,9 +211,9 @@ needs(["read"], "docs: every method of the client has an example", () => {
     source.matchAll(
       /^ {2}\/\*\*((?:(?!\*\/)[^])*)\*\/\n {2}(?:static |async )*(\w+)\(/gm,
     ),
-    ([, doc = "", name = ""]) => ({ name, isShown: doc.includes("```ts\n") }),
+    ([, doc = "", name = ""]) => ({ name, doc }),
   );
-  const bare = methods.filter(({ isShown }) => !isShown);
+  const bare = methods.filter(({ doc }) => !/```ts\n|@internal/.test(doc));
   assertEquals(bare.map(({ name }) => name), METHODS_WITHOUT);
 });
 
