@@ -58,4 +58,5 @@ export type {
   IndexCounts,
   Shard,
   StatusResponse,
+  ZoneLoss,
 } from "../proto/generated/kvstore_client.ts";
