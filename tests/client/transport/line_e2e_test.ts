@@ -72,7 +72,7 @@ const BURSTS: Record<string, (kv: Client) => Promise<unknown>[]> = {
     times(1500, (at) => increment(kv, LONG + at)),
   "counts": (kv) => times(2500, (at) => kv.count({ prefix: LONG + at })),
   "leases, and then a put": (kv) => [
-    ...times(4500, () => new LowLevel(kv).grant({ ttlMs: 600_000 })),
+    ...times(9000, () => new LowLevel(kv).grant({ ttlMs: 600_000 })),
     Promise.resolve().then(() => kv.put("behind", "")),
   ],
   "counts, and then a tryLock": (kv) => [
@@ -202,7 +202,11 @@ clusterTest(
       other ??= contend(() => Promise.resolve()).then(() =>
         void (isDone = true)
       );
-      for (let at = 0; !isDone; at++) await tx.get(`flag/${at}`);
+      for (let at = 0; !isDone; at++) {
+        // Without the pause, a fast machine would exceed the limit on a transaction's reads.
+        await delay(1);
+        await tx.get(`flag/${at}`);
+      }
     });
     await other;
   },
