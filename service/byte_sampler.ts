@@ -33,7 +33,7 @@ export class ByteSampler {
     this.#bytes = this.#transfers = this.#samples = 0;
   }
 
-  /** Returns how many bytes a transfer represents; 0 if the transfer is no sample. */
+  /** Returns how many bytes a transfer represents; 0 if the transfer isn't sampled. */
   weigh(bytes: number): number {
     if (bytes === 0) return 0;
     this.#bytes += bytes;

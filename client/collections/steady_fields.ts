@@ -3,7 +3,7 @@
  *
  * Only a second run of a schema shows such a field, and only if the clock has moved since the first
  * run. Two runs usually fall into one millisecond, so the first check of each field waits for the
- * next millisecond. That wait is no timer, because a mirror's read and a transaction's `put` must
+ * next millisecond. It uses no timer, because a mirror's read and a transaction's `put` must
  * not become asynchronous. It takes less than a millisecond, and later checks don't wait.
  *
  * @module
@@ -84,7 +84,7 @@ export function currentTimesIn(value: unknown, sinceMs: number): Path[] {
   return found;
 }
 
-/** The Unix milliseconds that a part stands for; NaN if it is no time. */
+/** Converts a part of a value to Unix milliseconds; NaN if the part isn't a time. */
 function timeOf(part: unknown): number {
   if (typeof part === "number") return part;
   if (typeof part !== "string") return isDate(part) ? part.getTime() : NaN;

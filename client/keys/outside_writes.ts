@@ -32,7 +32,7 @@ const ADVICE = {
 
 /** One run of a function. */
 interface WatchedRun {
-  /** Stands for the client and its database. The keys of other clients may be other keys. */
+  /** Identifies the client. Another client may use the same key in another database. */
   readonly client: object;
   readonly changes: StoreChange[];
   bytes: number;

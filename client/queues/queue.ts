@@ -554,7 +554,7 @@ export class Queue<
     id: string,
     options: CallOptions,
   ): Promise<number> {
-    // In the request, an empty id stands for all messages.
+    // In the request, an empty id selects all messages.
     checkArgument("id", { kind: "name", value: id });
     checkOptions(options, CALL_OPTIONS);
     return await this.#change({ action, id, allThrough: 0 }, options);

@@ -814,7 +814,7 @@ export class Endpoints {
         found.isWitness = false;
         return found;
       }
-      // A refusal came in time, so it is no reason to wait longer for the next node.
+      // The node refused in time, so the next node doesn't need a longer timeout.
       if (this.connections.loginFailure !== null) logins = 0;
       const isLast = rounds >= OUTNUMBERED_ROUNDS_MAX;
       if (isLast && this.connections.cluster.isOutnumbered) throw this.reason;

@@ -126,7 +126,7 @@ export class Login {
   }
 }
 
-/** Calls a password function. No message quotes what it returns or throws, which may be secret. */
+/** Calls a password function. Errors quote neither its result nor its error: both may be secret. */
 async function passwordOf(read: () => unknown): Promise<string> {
   let password: unknown;
   try {

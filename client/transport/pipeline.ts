@@ -413,7 +413,7 @@ export class Pipeline {
   #isRefused(pending: PendingOperation, nowMs: number): boolean {
     const { isPatient, attempts, startedMs, deadlineMs, whole } = pending;
     if (isPatient || attempts > 0) return false;
-    // An operation that has waited for a node, or for a silent store, is no sign of overload.
+    // An operation that has waited for a node, or for a silent store, doesn't show overload.
     const hasWaitedForOthers = this.#heldUpMs >= startedMs &&
       this.#answeredMs > startedMs;
     return hasWaitedForOthers && this.#shedder.refuses({

@@ -1,6 +1,6 @@
 /**
  * Counts the jobs and schedules that a restore sends. They run as soon as a program listens, so an
- * operator who restores a copy of production's data must hear of them.
+ * operator who restores a copy of production's data must be told.
  *
  * @module
  */

@@ -49,7 +49,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/client/single_arguments_integration_test.ts",
     what: "an object as the id of a message changes all messages",
     file: "client/queues/queue.ts",
-    find: "    // In the request, an empty id stands for all messages.\n",
+    find: "    // In the request, an empty id selects all messages.\n",
     replace: "if (id?.all) return await this.#changeAll(action, options);",
   },
   {
