@@ -4,7 +4,8 @@
  * A regular renewal is a call like any other: it waits for a silent node, then for the search for
  * another node, and then tries again. A proxy may give each of these requests to the same hung
  * node, and the lease would end although most nodes work. A _spare_ renewal waits for nothing. It
- * is a single attempt, at the next address in turn.
+ * is a single attempt, at the next address in turn. If the client must log in again, the spare
+ * renewal does that first, at the same address.
  *
  * ```text
  *   regular ──────── silence ────────▶ search ─────▶ second attempt ─ ─ ─
@@ -13,12 +14,12 @@
  * ```
  *
  * Only the success of a spare renewal counts. The regular renewal goes on, and deals with errors:
- * it logs in, follows a split, and learns that the lease is gone.
+ * it follows a split, and learns that the lease is gone.
  *
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
 import {
   after,
   clearTimeout,
@@ -110,20 +111,22 @@ export class SpareRenewals {
  * @internal
  */
 export async function sendSpare(
-  { all, current, connections }: Endpoints,
+  endpoints: Endpoints,
   { lease, turn }: { lease: bigint; turn: number },
 ): Promise<boolean> {
-  // The nodes have refused the client's token, and would refuse the renewal.
-  if (connections.mustLogIn) return false;
+  const { all, current, connections } = endpoints;
   // The regular renewal is waiting for the current node.
   const others = all.filter((endpoint) => endpoint !== current);
   const endpoint = others[turn % others.length] ?? all[0]!;
   const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
   try {
+    if (connections.mustLogIn) await endpoints.logInAt(endpoint);
     const { error } = await endpoint.call(call, { timeoutMs: ATTEMPT_MS });
     return error === null;
   } catch (error) {
-    if (error instanceof DkvError) return false;
-    throw error;
+    if (!(error instanceof DkvError)) throw error;
+    // This may be the first call to learn that the client must log in again.
+    if (hasCode(error, "AUTH_TOKEN_INVALID")) endpoints.avoid(endpoint, error);
+    return false;
   }
 }

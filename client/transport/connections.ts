@@ -279,7 +279,8 @@ export class Connections {
   }
 
   /**
-   * Logs in if that is necessary. Concurrent calls share one attempt.
+   * Logs in if that is necessary. Concurrent calls share one attempt, and may each send a copy of
+   * its request (`login.ts`).
    *
    * @throws {DkvError} AUTH_FAILED
    */
@@ -287,6 +288,7 @@ export class Connections {
     if (this.#login === null || !this.#connecting.mustLogIn) {
       return Promise.resolve();
     }
+    this.#login.sendCopy(call);
     return this.#loggingIn ??= this.#login.attempt(call).then((token) => {
       this.#connecting.token = token;
       this.#connecting.mustLogIn = false;

@@ -57,6 +57,7 @@ import type { CallOptions } from "../calls/arguments.ts";
 import { Deadline } from "./deadline.ts";
 import { KnownLayout } from "./known_layout.ts";
 import { type LogPosition, LogPositions } from "./log_positions.ts";
+import type { LogInCall } from "./login.ts";
 import { responseReader } from "./messages.ts";
 import type { NodeAffinity } from "./node_affinity.ts";
 import {
@@ -119,6 +120,10 @@ export function callOf<Request, Response>(
   request: NoInfer<Request>,
 ): Call<Response> {
   return { method, request: encode(method.writeRequest, request) };
+}
+
+function logInCallOf(endpoint: Endpoint, timeoutMs: number): LogInCall {
+  return (login) => endpoint.call(callOf(USERS_LOG_IN, login), { timeoutMs });
 }
 
 /** Which nodes may get a read. */
@@ -363,7 +368,7 @@ export class Endpoints {
    * node will do that is about as near as the nearest node.
    */
   nextReader({ allowStale = false } = {}): Endpoint | null {
-    // Every node would refuse the read, and only the search for a node logs the client in.
+    // Every node would refuse the read, which needs the search for a node to log the client in.
     if (this.connections.mustLogIn) return this.#current;
     const limitMs = NEAR_MS + (allowStale ? this.#nearestMs : 0);
     for (let tries = 0; tries < this.all.length; tries++) {
@@ -707,6 +712,19 @@ export class Endpoints {
   }
 
   /**
+   * Logs in at this node, without a search and without retries. The status comes first, because a
+   * node of another cluster must not get the password.
+   *
+   * @throws {DkvError} the errors of the status query and of the login.
+   */
+  async logInAt(endpoint: Endpoint): Promise<void> {
+    await this.#query(endpoint);
+    const login = this.connections.logIn(logInCallOf(endpoint, LOGIN_MS));
+    keepRequestAlive(login);
+    await login;
+  }
+
+  /**
    * Queries all nodes, and returns true if the database is down for everyone: each node refuses
    * connections, or says that it has no leader. A silent node proves nothing, because this client
    * may be cut off. If a node has a leader, a search for a node goes on at once.
@@ -838,9 +856,7 @@ export class Endpoints {
       this.#reason = new DkvError("DEADLINE_EXCEEDED", text);
     }
     try {
-      await this.connections.logIn((login) =>
-        endpoint.call(callOf(USERS_LOG_IN, login), { timeoutMs })
-      );
+      await this.connections.logIn(logInCallOf(endpoint, timeoutMs));
       return true;
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;

@@ -5,6 +5,10 @@
  * times. Such a login fails with a {@linkcode PendingLoginError}, and the search for a node
  * goes on.
  *
+ * The client makes one attempt at a time. A proxy may give its request to a hung node, so whoever
+ * else needs the login sends a copy of that request, and the first answer counts. A node counts
+ * copies of a wrong password as one guess.
+ *
  * @module
  */
 
@@ -14,7 +18,7 @@ import type * as api from "../../proto/generated/kvstore_client.ts";
 import { toBase64Url, toBytes } from "../calls/keys.ts";
 import type { ConnectOptions } from "./connect_target.ts";
 import { Deadline } from "./deadline.ts";
-import { PendingLoginError } from "./retry.ts";
+import { isOutage, PendingLoginError } from "./retry.ts";
 
 /** The client doesn't log in again within this time after a login. */
 const LOGIN_MS_MIN = 1000;
@@ -30,6 +34,8 @@ const PAUSE_MS_MAX = 1000;
  */
 const ASK_MS = 2500;
 const ASK_MS_MAX = 40_000;
+/** The least time between two copies of a request, however many callers wait for the login. */
+const COPY_MS = 250;
 
 /** A user, and the password or the function that returns it. */
 export type Credentials = Required<Pick<ConnectOptions, "user" | "password">>;
@@ -38,6 +44,14 @@ export type Credentials = Required<Pick<ConnectOptions, "user" | "password">>;
 export type LogInCall = (
   request: api.LogInRequest,
 ) => Promise<api.LogInResponse>;
+
+/** A request to log in that no node has answered yet. */
+interface OpenRequest {
+  readonly request: api.LogInRequest;
+  readonly answer: PromiseWithResolvers<api.LogInResponse>;
+  /** When the request or its latest copy was sent, by `performance.now()`. */
+  sentMs: number;
+}
 
 export class Login {
   /** Why a client with a password function isn't logged in yet; null if no reason is known. */
@@ -50,6 +64,7 @@ export class Login {
   #nextAttemptMs = 0;
   #pauseMs = PAUSE_MS;
   #askMs = ASK_MS;
+  #open: OpenRequest | null = null;
 
   constructor(credentials: Credentials) {
     this.#credentials = credentials;
@@ -89,6 +104,19 @@ export class Login {
     }
   }
 
+  /**
+   * Sends a copy of the request of the attempt in progress, if that has had no answer for a while.
+   * If the copy gets no answer either, the attempt goes on.
+   */
+  sendCopy(call: LogInCall): void {
+    const open = this.#open, nowMs = performance.now();
+    if (open === null || nowMs - open.sentMs < COPY_MS) return;
+    open.sentMs = nowMs;
+    call(open.request).then(open.answer.resolve, (error) => {
+      if (!isOutage(error)) open.answer.reject(error);
+    });
+  }
+
   /** Ends the attempt in progress, whose timers would keep the program running. */
   close(reason: unknown): void {
     this.#closing.abort(reason);
@@ -96,8 +124,12 @@ export class Login {
 
   async #send(password: string, call: LogInCall): Promise<string> {
     const { user } = this.#credentials;
+    const request = { user, password };
+    const answer = Promise.withResolvers<api.LogInResponse>();
+    this.#open = { request, answer, sentMs: performance.now() };
     try {
-      const { token } = await call({ user, password });
+      call(request).then(answer.resolve, answer.reject);
+      const { token } = await answer.promise;
       this.#loggedInMs = performance.now();
       return token;
     } catch (error) {
@@ -106,6 +138,8 @@ export class Login {
       // Calls then carry a token with only the user's name. Once authentication is enabled, nodes
       // refuse that token, which makes the client log in.
       return toBase64Url(toBytes(user));
+    } finally {
+      this.#open = null;
     }
   }
 

@@ -6,6 +6,8 @@ import {
   assertLess,
   assertLessOrEqual,
 } from "@std/assert";
+import { DkvError } from "../../../base/errors.ts";
+import { Reader } from "../../../base/protobuf.ts";
 import { delay } from "../../../base/timer.ts";
 import { Owner } from "../../../client/databases/shard_owner.ts";
 import { Lease } from "../../../client/keys/lease.ts";
@@ -13,13 +15,24 @@ import { LeaseCalls } from "../../../client/keys/lease_calls.ts";
 import type { Requests } from "../../../client/keys/requests.ts";
 import { SPARES_MAX } from "../../../client/keys/spare_renewals.ts";
 import { ListenerLease } from "../../../client/queues/listener_lease.ts";
-import { noResponse } from "../../../client/transport/channel.ts";
+import {
+  type CallLimits,
+  noResponse,
+} from "../../../client/transport/channel.ts";
 import { Connections } from "../../../client/transport/connections.ts";
 import { type Call, Endpoints } from "../../../client/transport/endpoints.ts";
-import { KEY_VALUE_KEEP_ALIVE } from "../../../proto/generated/kvstore_client.ts";
+import {
+  KEY_VALUE_KEEP_ALIVE,
+  readStatusResponse,
+  USERS_LOG_IN,
+} from "../../../proto/generated/kvstore_client.ts";
+import { nodeStatusOf } from "../../../proto/formats/node_status.ts";
 import { FakeTime } from "../fake_time.ts";
 
 const TTL_MS = 10_000;
+const EMPTY_STATUS = nodeStatusOf(
+  readStatusResponse(new Reader(new Uint8Array())),
+);
 
 /**
  * A client whose status queries all hang, so that no search for a node ever ends. `answerMs` tells
@@ -47,10 +60,7 @@ function clientOf(
       return { error: null } as Response;
     };
   }
-  const owner = new Owner({
-    find: () => endpoints,
-    follow: (options, call) => call(endpoints, options),
-  });
+  const owner = ownerOf(endpoints);
   /** Makes a node the current node, as the response of a leader does. */
   const useFirstNode = () => {
     Object.assign(endpoints.all[0]!, { nodeId: "node1", serving: true });
@@ -58,6 +68,73 @@ function clientOf(
   };
   const close = () => connections.close();
   return { owner, sentMs, renewedMs, useFirstNode, [Symbol.dispose]: close };
+}
+
+/** The calls of a client that must log in again. */
+type Step = "status" | "login" | "renewal";
+
+/**
+ * A client with a password function, behind a proxy. `hangs` tells which calls get no answer.
+ * `cluster` is what the nodes know, and `secret.password` is what the function returns.
+ */
+async function clientBehindProxy(hangs: (step: Step) => boolean) {
+  const cluster = { id: "ours", password: "first" };
+  const secret = { password: "first" };
+  const login = { user: "app", password: () => secret.password };
+  const connections = new Connections(["proxy:1"], { login });
+  const endpoints = new Endpoints(connections), proxy = endpoints.all[0]!;
+  const loginsMs: number[] = [], renewedMs = [0];
+  /** The password with which the client has got its token. */
+  let tokenOf = "";
+  const reach = async (step: Step, { timeoutMs = Infinity }) => {
+    const hasToken = step === "renewal" || !connections.mustLogIn;
+    if (hangs(step)) {
+      await delay(timeoutMs);
+      throw noResponse(proxy.address);
+    }
+    if (hasToken && tokenOf !== cluster.password) {
+      throw new DkvError("AUTH_TOKEN_INVALID", "The password has changed");
+    }
+  };
+  proxy.status = async (limits) => {
+    await reach("status", limits);
+    const status = { clusterId: cluster.id, role: "leader", leader: "node1" };
+    return { ...EMPTY_STATUS, ...status };
+  };
+  proxy.call = async <Response>(
+    { method, request }: Call<Response>,
+    limits: CallLimits,
+  ) => {
+    if (method.path !== USERS_LOG_IN.path) {
+      await reach("renewal", limits);
+      renewedMs.push(performance.now());
+      return { error: null } as Response;
+    }
+    loginsMs.push(performance.now());
+    await reach("login", limits);
+    if (!new TextDecoder().decode(request).endsWith(cluster.password)) {
+      throw new DkvError("AUTH_FAILED", "Wrong password");
+    }
+    tokenOf = cluster.password;
+    return { token: "token" } as Response;
+  };
+  await endpoints.find();
+  const owner = ownerOf(endpoints), close = () => connections.close();
+  return {
+    owner,
+    cluster,
+    secret,
+    loginsMs,
+    renewedMs,
+    [Symbol.dispose]: close,
+  };
+}
+
+function ownerOf(endpoints: Endpoints): Owner {
+  return new Owner({
+    find: () => endpoints,
+    follow: (options, call) => call(endpoints, options),
+  });
 }
 
 function leaseOf(owner: Owner): Lease {
@@ -160,6 +237,24 @@ for (const [kind, start] of Object.entries(KINDS)) {
     await Promise.all(calls);
   });
 
+  for (const step of ["status", "login", "renewal"] as const) {
+    Deno.test(`spare renewals: ${kind} outlasts new passwords if a proxy loses each ${step} four times`, async () => {
+      using time = new FakeTime();
+      let losses = 0;
+      using client = await clientBehindProxy((at) =>
+        at === step && losses-- > 0
+      );
+      const signal = start(client.owner);
+      for (const password of ["second", "third", "fourth"]) {
+        client.cluster.password = client.secret.password = password;
+        losses = 4;
+        await time.advance(3 * TTL_MS);
+      }
+      assertEquals(signal.reason, undefined);
+      assertKept(client.renewedMs);
+    });
+  }
+
   Deno.test(`spare renewals: ${kind} sends a limited number in a long outage`, async () => {
     using time = new FakeTime();
     using client = clientOf(["proxy:1"], () => Infinity);
@@ -170,3 +265,33 @@ for (const [kind, start] of Object.entries(KINDS)) {
     assertEquals(signal.aborted, kind !== "a plain lease");
   });
 }
+
+Deno.test("spare renewals: many leases send few logins, whether those hang or are refused", async () => {
+  for (const [isHung, perSecond] of [[true, 5], [false, 1]] as const) {
+    using time = new FakeTime();
+    let isRotated = false;
+    using client = await clientBehindProxy((step) =>
+      isRotated && isHung && step === "login"
+    );
+    client.cluster.password = "second";
+    isRotated = true;
+    for (let count = 0; count < 50; count++) {
+      leaseOf(client.owner);
+      await time.advance(10);
+    }
+    await time.advance(2 * TTL_MS);
+    assertLessOrEqual(
+      client.loginsMs.length,
+      perSecond * 2 * TTL_MS / 1000 + 3,
+    );
+  }
+});
+
+Deno.test("spare renewals: another cluster at the same address gets no password", async () => {
+  using time = new FakeTime();
+  using client = await clientBehindProxy(() => false);
+  Object.assign(client.cluster, { id: "theirs", password: "second" });
+  leaseOf(client.owner);
+  await time.advance(2 * TTL_MS);
+  assertEquals(client.loginsMs, [0]);
+});
