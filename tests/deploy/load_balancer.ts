@@ -50,8 +50,6 @@ const PROGRAMS = {
         .replace("/usr/lib", `${await nginxRoot()}/usr/lib`)
         // dkv's client must also work without it.
         .replace("client_max_body_size 0;", "")
-        // Without TLS to the nodes, a hung node accepts connections, so this timeout never helps.
-        .replace("grpc_connect_timeout 1s;", "")
         .replace("stream {", `$& proxy_timeout ${idle};`)
         .replace(
           "http {",

@@ -287,6 +287,34 @@ for (const name of ["haproxy", "nginx"] as const) {
 }
 
 programTest(
+  ["nginx", "bash"],
+  "nginx: a lock outlasts a moment in which no node completes a connection",
+  async () => {
+    await using cluster = await TestCluster.start({
+      secure: true,
+      kvConnect: {},
+    });
+    await using balancer = await startLoadBalancer("nginx", cluster);
+    await using stack = new AsyncDisposableStack();
+    const { admin, connectGrpc } = await prepare({ cluster, balancer, stack });
+    const kv = await connectGrpc(), lock = await kv.lock("lock");
+    const nodes = ["node1", "node2", "node3"];
+    for (const node of nodes) cluster.freeze(node);
+    // More calls than nginx has idle connections to the nodes.
+    const calls = times(30, () => kv.count({ prefix: "" }));
+    const hasTimedOut = (address: string) =>
+      balancer.process.lines.some((line) =>
+        line.includes("upstream timed out") && line.includes(address)
+      );
+    await eventually("timeouts", () => cluster.addresses.every(hasTimedOut))
+      .finally(() => nodes.forEach((node) => cluster.thaw(node)));
+    await calls;
+    await outlastTtl(admin);
+    assertEquals(lock.signal.reason, undefined);
+  },
+);
+
+programTest(
   ["haproxy", "etcdctl"],
   "haproxy: if its link breaks after a put, only mode http repeats it, and only for etcd's client",
   async () => {
