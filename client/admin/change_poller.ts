@@ -12,6 +12,7 @@ import type { CallOptions } from "../calls/arguments.ts";
 import { type KeyReader, requestsOf } from "../key_reader.ts";
 import type { Keys } from "../calls/keys.ts";
 import type { Requests } from "../keys/requests.ts";
+import { replacedHistory } from "../keys/watch_token.ts";
 import type { Change } from "../calls/result.ts";
 import { ShardWalk } from "../databases/shard_walk.ts";
 import { callOf } from "../transport/endpoints.ts";
@@ -88,7 +89,7 @@ export class ChangePoller {
   ): Promise<void> {
     const { prefix, shards } = this.#requests;
     let bytes = 0;
-    for await (const { response } of responses) {
+    for await (const { header, response } of responses) {
       if (response?.type === "confirmed") return;
       if (response?.type === "cancelled") {
         const error = errorOf(response.error!);
@@ -96,6 +97,11 @@ export class ChangePoller {
         throw error;
       }
       if (response?.type === "created") {
+        if (header.revision < lastSeenRevision(cursor)) {
+          // The disks were rolled back. The watch would show nothing until the store caught up.
+          this.#skip(cursor);
+          throw replacedHistory();
+        }
         cursor.fromRevision = response.fromRevision;
       }
       if (response?.type !== "events") continue;
@@ -118,4 +124,9 @@ export class ChangePoller {
     this.hasSkipped ||= cursor.fromRevision > 0;
     Object.assign(cursor, PRESENT);
   }
+}
+
+/** The highest revision that the store must have had for a cursor to get where it is. */
+function lastSeenRevision({ fromRevision, skipEvents }: Cursor): number {
+  return skipEvents > 0 ? fromRevision : fromRevision - 1;
 }

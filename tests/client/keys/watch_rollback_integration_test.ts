@@ -1,6 +1,7 @@
 /** Watches, mirrors and caches of a store whose disk is rolled back to an older copy. */
 
 import { assertEquals } from "@std/assert";
+import { ChangePoller } from "../../../client/admin/change_poller.ts";
 import { connect } from "../../../client/client.ts";
 import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
 import { rejectsWith } from "../helpers.ts";
@@ -25,6 +26,15 @@ for (const database of ["default", "sharded"]) {
       await watch.started();
       const early = watch.token;
       const mirror = await kv.mirror("flag/"), cache = kv.cache("flag/");
+      const poller = new ChangePoller(kv, { prefix: "flag/" });
+      const polled: unknown[] = [];
+      const poll = () =>
+        poller.poll(
+          (changes) =>
+            polled.push(...changes.map(({ entry }) => entry?.text())),
+          {},
+        );
+      await poll();
       const copy = cluster.path("copy"), data = cluster.dataDir("node1");
       await cluster.stop("node1");
       await cluster.copyData("node1", copy);
@@ -35,6 +45,7 @@ for (const database of ["default", "sharded"]) {
       const mirrored = () => !mirror.isStale && mirror.get("dark")?.text();
       await eventually("the mirror", () => mirrored() === "lost");
       assertEquals((await cache.get("dark"))?.text(), "lost");
+      await poll();
       for (let count = 0; count < 50; count++) await kv.increment("flag/count");
 
       await cluster.stop("node1");
@@ -54,6 +65,16 @@ for (const database of ["default", "sharded"]) {
         "the cache",
         async () => (await cache.get("dark"))?.text() === "old",
       );
+      // The console reports the rollback once, and goes on from the present.
+      await rejectsWith("REVISION_COMPACTED", poll());
+      await poll();
+      await using restarted = await connect(cluster.addresses, {
+        database,
+        timeoutMs,
+      });
+      await restarted.put("flag/dark", "new");
+      await poll();
+      assertEquals(polled, ["lost", "new"]);
     },
   );
 }
