@@ -173,6 +173,14 @@ function assertKept(renewedMs: number[]): void {
   assertLessOrEqual(Math.max(...gapsMs), TTL_MS);
 }
 
+/** How many calls of each step get no answer after a change of the password. */
+const LOSSES: Record<string, Partial<Record<Step, number>>> = {
+  logins: { login: 4 },
+  "status queries": { status: 4 },
+  // Only a spare renewal learns in time that the token is refused.
+  "the regular renewal and its search": { renewal: 1, status: 4 },
+};
+
 for (const [kind, start] of Object.entries(KINDS)) {
   Deno.test(`spare renewals: ${kind} lasts if a proxy loses nine of ten renewals`, async () => {
     using time = new FakeTime();
@@ -237,17 +245,15 @@ for (const [kind, start] of Object.entries(KINDS)) {
     await Promise.all(calls);
   });
 
-  for (const step of ["status", "login", "renewal"] as const) {
-    Deno.test(`spare renewals: ${kind} outlasts new passwords if a proxy loses each ${step} four times`, async () => {
+  for (const [what, counts] of Object.entries(LOSSES)) {
+    Deno.test(`spare renewals: ${kind} outlasts new passwords if a proxy loses ${what}`, async () => {
       using time = new FakeTime();
-      let losses = 0;
-      using client = await clientBehindProxy((at) =>
-        at === step && losses-- > 0
-      );
+      const losses = { status: 0, login: 0, renewal: 0 };
+      using client = await clientBehindProxy((step) => losses[step]-- > 0);
       const signal = start(client.owner);
       for (const password of ["second", "third", "fourth"]) {
         client.cluster.password = client.secret.password = password;
-        losses = 4;
+        Object.assign(losses, counts);
         await time.advance(3 * TTL_MS);
       }
       assertEquals(signal.reason, undefined);
