@@ -22,12 +22,8 @@ import type { Benchmark, Options } from "./options.ts";
 import { deployValkey } from "./valkey.ts";
 import * as report from "./report.ts";
 import { addRound, type Results, tablesOf } from "./results.ts";
-import {
-  type Deployment,
-  SLOW_DISK,
-  type System,
-  type SystemName,
-} from "./system.ts";
+import { slowSyncs } from "./slow_syncs.ts";
+import type { Deployment, System, SystemName } from "./system.ts";
 import { preload, supports, warmMsOf, WORKLOADS } from "./workloads.ts";
 
 /** A pause between two measurements, for background work of the previous one to finish. */
@@ -95,7 +91,7 @@ export function planOf(
     rounds: options.number("rounds", isQuick ? 1 : rounds),
     keys: options.number("keys", isQuick ? 10_000 : 100_000),
     isApart: options.flag("apart"),
-    wrapper: options.flag("slow") ? SLOW_DISK : [],
+    wrapper: options.flag("slow") ? slowSyncs({ delayMs: 5 }) : [],
   };
 }
 

@@ -16,6 +16,12 @@ export class Figures {
     (stores[store] ??= []).push(value);
   }
 
+  /** Adds to a count. A median would hide what happens in only one of the rounds. */
+  count(figure: string, store: string, value: number): void {
+    const stores = this.#values.getOrInsert(figure, {});
+    stores[store] = [(stores[store]?.[0] ?? 0) + value];
+  }
+
   /** A row for each figure: the medians of the stores, and their ratios within the rounds. */
   compare(store: string, ...others: string[]): Cells[] {
     return Array.from(this.#values, ([figure, stores]) => ({

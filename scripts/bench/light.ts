@@ -8,14 +8,12 @@
 import { Buffer } from "node:buffer";
 import { setTimeout as delay } from "node:timers/promises";
 import { closedLoop } from "../../cli/load.ts";
-import { ServerLimits } from "../../client/transport/channel.ts";
-import { SocketChannel } from "../../client/transport/socket_channel.ts";
-import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
 import { cpuMsDuring } from "../../tests/harness/memory.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { rotated } from "./compare.ts";
 import { deployDkv } from "./dkv.ts";
 import { deployEtcd } from "./etcd.ts";
+import { connectToLeader } from "./etcd_leader.ts";
 import { openLoop } from "./open_loop.ts";
 import { Figures } from "./figures.ts";
 import { median } from "./report.ts";
@@ -28,9 +26,8 @@ const SHARE_OF_GETS = 0.8;
 const KEYS = 1000;
 /** Few transactions store the keys, because a put for each key would warm the nodes up. */
 const PUTS_PER_TRANSACTION = 100;
-const TIMEOUT_MS = 10_000;
 
-type Target = Awaited<ReturnType<typeof connectToLeader>>;
+type Target = Awaited<ReturnType<typeof prepare>>;
 
 /**
  * The stores take turns of `turnMs`. `against` is the absolute path of another checkout, which then
@@ -54,7 +51,7 @@ export async function measureLightLoad(
     if (!store) continue;
     targets.push({
       name,
-      target: await cleanup.own(() => connectToLeader(store)),
+      target: await cleanup.own(() => prepare(store)),
     });
   }
   const figures = new Figures();
@@ -104,32 +101,10 @@ async function takeTurn(
   return { medianMs: median(latenciesMs), cpuMs: cpuMs / latenciesMs.length };
 }
 
-/**
- * Connects, and stores the keys. Calls use the HTTP/2 of dkv's client, because grpc-js takes about
- * as long as the servers, and would hide their difference.
- */
-function connectToLeader({ addresses, findLeader, pids }: EtcdApi) {
+/** Connects to the leader, and stores the keys. */
+function prepare(store: EtcdApi) {
   return deploy(async (stack) => {
-    const address = addresses[await findLeader()]!;
-    const codecs = stack.use(await GrpcClient.open(address, ETCD_API));
-    const channel = new SocketChannel(address, {
-      connecting: { tls: null, token: "" },
-      limits: new ServerLimits(),
-      onClose: () => {},
-      onLate: () => true,
-    });
-    stack.defer(() => channel.close());
-    const call = (method: string, request: object) =>
-      new Promise<void>((resolve, reject) => {
-        const [path, encode] = codecs.method(method);
-        const started = channel.call({ path }, {
-          onMessage: () => {},
-          onEnd: (error) => error ? reject(error) : resolve(),
-        }, { database: "", timeoutMs: TIMEOUT_MS });
-        started.send(encode(request));
-        started.end();
-        channel.flush();
-      });
+    const { call } = stack.use(await connectToLeader(store));
     await closedLoop((batch) => {
       const success = Array.from({ length: PUTS_PER_TRANSACTION }, (_, at) => {
         const key = Buffer.from(keyOf(batch * PUTS_PER_TRANSACTION + at));
@@ -137,6 +112,6 @@ function connectToLeader({ addresses, findLeader, pids }: EtcdApi) {
       });
       return call("KV.Txn", { success });
     }, { inFlight: 1, count: KEYS / PUTS_PER_TRANSACTION });
-    return { call, pids };
+    return { call, pids: store.pids };
   });
 }

@@ -9,6 +9,7 @@ import { subcommandOf } from "../task_arguments.ts";
 import { auth } from "./auth.ts";
 import { withCleanup } from "./cleanup.ts";
 import { compare } from "./compare.ts";
+import { disks } from "./disks.ts";
 import { indexes } from "./indexes.ts";
 import { BadOption, Options } from "./options.ts";
 import { overload } from "./overload.ts";
@@ -24,6 +25,7 @@ const BENCHMARKS = new Map(
   Object.entries({
     summary,
     compare,
+    disks,
     scale,
     shards,
     stall,

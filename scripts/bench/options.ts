@@ -25,6 +25,7 @@ const RANGES = {
   seconds: [0.001, 86_400],
   minutes: [1, 1440],
   turn: [1, 60_000],
+  delays: [1, 100],
   rounds: [1, 1000],
   // Up to 1,024 puts are in flight, and the keys in one transaction must differ.
   keys: [1024, 20_000_000],

@@ -29,15 +29,6 @@ export type SystemName = keyof typeof TITLES;
 export const CLIENTS = 4;
 
 /**
- * Every sync returns 5 ms late, as on a cloud volume. With `-D`, the server keeps its process id.
- */
-export const SLOW_DISK = [
-  ...["strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null"],
-  ...["-e", "trace=fsync,fdatasync"],
-  ...["-e", "inject=fsync,fdatasync:delay_exit=5000"],
-];
-
-/**
  * A client of a running system. If a method is missing, the workloads that need it are skipped.
  */
 export interface System {

@@ -185,6 +185,21 @@ programTest(
   },
 );
 
+programTest(["etcd", "strace"], "bench: disks slows both stores", async () => {
+  await using dir = await tempDir();
+  const path = `${dir.path}/benchmarks.md`;
+  await Deno.writeTextFile(path, "<!-- disks -->\n<!-- end of disks -->\n");
+  await succeeds(
+    ...["disks", "--delays=20", "--seconds=0.2", "--rounds=1", "--megabytes=1"],
+    `--out=${dir.path.slice(ROOT.length)}`,
+  );
+  const page = await Deno.readTextFile(path);
+  // No put is quicker than a sync, however fast the machine is.
+  const [, ...putsMs] = page.match(/put: p50, ms +\| +(\S+) \| +(\S+)/)!;
+  assert(putsMs.every((ms) => Number(ms.replace(",", "")) >= 20), page);
+  assertMatch(page, /main thread.*?\| +\d[^]*elections.*?(\| +\d+ ){2}/);
+});
+
 /** Returns the output. */
 async function succeeds(...args: string[]): Promise<string> {
   await using run = bench(...args);
