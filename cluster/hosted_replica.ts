@@ -142,12 +142,8 @@ export type SharedOutputs = Required<
     | "clusterConfiguration"
     | "clusterVersion"
     | "timeZones"
-    | "writeRefusal"
+    | "diskRoom"
     | "unfitReason"
-    | "isDiskTight"
-    | "isReserveLow"
-    | "deleteRoomBytes"
-    | "mustFreeSpaceFirst"
     | "headroomRefusal"
     | "refusalToRemove"
     | "zoneOf"
@@ -449,7 +445,7 @@ export class HostedReplica {
     const snapshot = new OutgoingSnapshot(to, {
       group: this.group,
       disk: this.disk,
-      isDiskFull: () => links.outputs.writeRefusal() !== null,
+      isDiskFull: () => links.outputs.diskRoom().is("full"),
       isDamaged: () =>
         this.isDamaged || this.hasFailedCheck &&
           !links.keyChecks().isBestSource(this.group.id, nodeId),
@@ -475,7 +471,7 @@ export class HostedReplica {
   }
 
   #outputs(options: HostedReplicaOptions, links: ReplicaLinks): GroupOutputs {
-    const { id, disk, database, tuning, logger } = options;
+    const { id, database, tuning, logger } = options;
     const { children, environment, settings, send } = links;
     return {
       ...links.outputs,
@@ -505,7 +501,6 @@ export class HostedReplica {
         if (!links.slowLines.tryTake(1)) return;
         logger.warn("slow request", { request, database, ...times });
       },
-      diskExhausted: () => disk.exhausted,
       log: (level, text, fields) => logger[level](text, fields),
     };
   }

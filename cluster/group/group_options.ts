@@ -11,6 +11,7 @@ import type { Settings } from "../../base/config.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { LargeEntries } from "../disk/large_entries.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
+import type { DiskRoom } from "../disk/room.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { TimeZones } from "../../base/time_zone.ts";
 import type { ClockReading, RequestTimes } from "./request_timer.ts";
@@ -91,20 +92,10 @@ export interface GroupOutputs {
   standbyIndex(): Index;
   /** Reports a message that no correct replica sends, and that the group has therefore ignored. */
   refused(message: Message, reason: string): void;
-  /** The reason if the disk is full and the leader must refuse writes, otherwise null. */
-  writeRefusal(): string | null;
-  /** True if the disk is full or nearly full, so that the log is short and readers give way. */
-  isDiskTight(): boolean;
-  /** True if the disk is full, and what is left of its reserved space is needed for deletes. */
-  isReserveLow(): boolean;
-  /** How much this group may delete at once: 0 without any room, Infinity on an ample disk. */
-  deleteRoomBytes(): number;
-  /** True while further entries would take the space that a running compaction needs. */
-  mustFreeSpaceFirst(): boolean;
+  /** The room of the node's disk, which decides what the group may still write. */
+  diskRoom(): DiskRoom;
   /** Why a restore would soon make this node refuse the writes of other databases; else null. */
   headroomRefusal(): RefusalCode | null;
-  /** True if the disk is so full that this replica cannot even accept entries from a leader. */
-  diskExhausted(): boolean;
   /**
    * Why another replica should lead, such as "its disk is slow"; null if this node is fit to lead.
    */

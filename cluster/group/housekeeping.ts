@@ -51,9 +51,7 @@ export interface HousekeepingOptions {
   readonly outputs: Pick<
     GroupOutputs,
     | "send"
-    | "writeRefusal"
-    | "isDiskTight"
-    | "deleteRoomBytes"
+    | "diskRoom"
     | "isSplitFinished"
     | "standbyIndex"
   >;
@@ -84,7 +82,7 @@ export class Housekeeping {
    */
   get shortage(): Shortage | null {
     const { outputs, isQuotaTight } = this.#options;
-    if (outputs.isDiskTight()) return "disk";
+    if (outputs.diskRoom().is("tight")) return "disk";
     return isQuotaTight() ? "quota" : null;
   }
 
@@ -131,7 +129,7 @@ export class Housekeeping {
       progress: core.progress(),
       entriesMax: settings.catchUpEntries,
       keptAfter: Math.min(outputs.standbyIndex(), this.#unfinishedSplitIndex),
-      isTight: outputs.isDiskTight(),
+      isTight: outputs.diskRoom().is("tight"),
       tick: clock.ticks,
     });
     // Only the leader knows whether a member is still catching up after its snapshot.
@@ -160,7 +158,7 @@ export class Housekeeping {
     if (!rowRemoval.isDue(store())) return;
     let stepsLeft = rowRemoval.stepsInTick(store());
     jobs.run("removeRows", () => {
-      const isDiskFull = outputs.writeRefusal() !== null;
+      const isDiskFull = outputs.diskRoom().is("full");
       if (isDiskFull && disk.rows.commits.isWalPinned) return false;
       if (isDiskFull && disk.isCommitOverdue) disk.makeSpace();
       // Too many changes of the rows are uncommitted. A later tick continues after the commit.
@@ -181,7 +179,7 @@ export class Housekeeping {
     const { clock, disk, jobs, outputs, store } = this.#options;
     const { merges } = store();
     merges.purge({ nowMs: clock.wallMs, ms: LIMITS.purgeDelayMs });
-    if (outputs.writeRefusal() !== null) this.#reclaim();
+    if (outputs.diskRoom().is("full")) this.#reclaim();
     else if (this.#endsQuietPeriod()) merges.consolidate();
     if (merges.isMerging || merges.mergeAhead()) {
       jobs.run("merge", () => mergeInBackground(store().merges, disk));
@@ -192,8 +190,7 @@ export class Housekeeping {
   get #isSpaceAwaited(): boolean {
     const { disk: { storeState }, outputs } = this.#options;
     const isManual = storeState.watchableRevision >= storeState.compactRevision;
-    return outputs.writeRefusal() !== null ||
-      isManual && outputs.deleteRoomBytes() < Infinity;
+    return outputs.diskRoom().is(isManual ? "limited" : "full");
   }
 
   /**
@@ -218,7 +215,7 @@ export class Housekeeping {
   #pruneBackupLogs(): void {
     const { disk, logClock, outputs, settings, store } = this.#options;
     const timeMs = logClock.timeMs - settings.historyMs;
-    const isDiskFull = outputs.writeRefusal() !== null;
+    const isDiskFull = outputs.diskRoom().is("full");
     // A full backup needs all changes of messages and TTLs since it began, however many they are.
     if (this.rowRemoval.areAllRowsPinned && !isDiskFull) return;
     const { physicalRevision: revision, compactRevision } = store().state;
@@ -230,7 +227,7 @@ export class Housekeeping {
     });
     disk.rows.messages.pruneLog({
       timeMs,
-      isDiskTight: isDiskFull || outputs.isDiskTight(),
+      isDiskTight: outputs.diskRoom().is("tight"),
     });
   }
 }

@@ -28,6 +28,7 @@ import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
 import { hasQuorum, isVoter } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
+import type { DiskRoom, RoomLevel } from "../disk/room.ts";
 import { ApplyProgress, type ApplyProgressOptions } from "./apply_progress.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
@@ -67,7 +68,8 @@ export const ROUTINE_REASONS: readonly string[] = [
   PREFERRED,
 ];
 
-type Space = "enough" | "full" | "reserveLow" | "noDeleteRoom";
+/** The levels of a disk's room that a follower reports to its leader, from the least room on. */
+const REPORTED_LEVELS = ["noDeleteRoom", "reserveLow", "full"] as const;
 
 export interface LeadershipOptions {
   readonly core: Pick<
@@ -83,9 +85,7 @@ export interface LeadershipOptions {
   };
   readonly outputs: Pick<
     GroupOutputs,
-    | "writeRefusal"
-    | "isReserveLow"
-    | "deleteRoomBytes"
+    | "diskRoom"
     | "headroomRefusal"
     | "unfitReason"
   >;
@@ -126,9 +126,10 @@ export class Leadership {
   /** Why the newest transfer was started. */
   #reason = "";
   /**
-   * This replica's last reply to a heartbeat, without its flags, and the space that it reported.
+   * This replica's last reply to a heartbeat, without its flags, and the level that it reported.
    */
-  #reported: { readonly reply: Message; readonly space: Space } | null = null;
+  #reported: { readonly reply: Message; readonly level: RoomLevel } | null =
+    null;
 
   constructor(options: LeadershipOptions) {
     this.#options = options;
@@ -142,7 +143,7 @@ export class Leadership {
   /** Why this replica shouldn't lead; null if it is fit. */
   #unfitReason(): string | null {
     const { outputs, stateCheck } = this.#options;
-    if (outputs.writeRefusal() !== null) return "its disk is full";
+    if (this.#room.is("full")) return "its disk is full";
     if (stateCheck.isDiverged) return "its data differs from the majority's";
     if (this.#applyProgress.isOvertaken) {
       return "it is behind in applying the log";
@@ -160,7 +161,7 @@ export class Leadership {
    * followers leave no majority that could store them.
    */
   get lacksSpace(): boolean {
-    return this.#options.outputs.writeRefusal() !== null ||
+    return this.#room.is("full") ||
       this.#hasNoQuorumWithout(this.#full);
   }
 
@@ -169,7 +170,7 @@ export class Leadership {
    * remove something: the reserved space runs low on its own disk, or on too many other disks.
    */
   get lacksReserve(): boolean {
-    return this.#options.outputs.isReserveLow() ||
+    return this.#room.is("reserveLow") ||
       this.#hasNoQuorumWithout(this.#lowOnReserve);
   }
 
@@ -178,7 +179,7 @@ export class Leadership {
    * other disks, only have the room for a compaction and a start.
    */
   get lacksDeleteRoom(): boolean {
-    return this.#space === "noDeleteRoom" ||
+    return this.#room.is("noDeleteRoom") ||
       this.#hasNoQuorumWithout(this.#withoutDeleteRoom);
   }
 
@@ -188,9 +189,9 @@ export class Leadership {
    */
   get deleteBytesMax(): number | undefined {
     const isUnknown = this.#hasNoQuorumWithout(this.#lowOnReserve) ||
-      this.lacksSpace && this.#space === "enough";
+      (this.lacksSpace && !this.#room.is("full"));
     const bytes = Math.min(
-      this.#options.outputs.deleteRoomBytes(),
+      this.#room.deleteBytes,
       isUnknown ? DELETE_BYTES.unknown : Infinity,
     );
     if (bytes >= LIMITS.derivedBytesMax) return undefined;
@@ -237,15 +238,18 @@ export class Leadership {
    * True if this replica leads with a full disk, and the other voters may be a majority with room.
    */
   get needsTransferee(): boolean {
-    return this.#options.core.role === "leader" && this.#space !== "enough" &&
+    return this.#options.core.role === "leader" && this.#room.is("full") &&
       !this.#hasNoQuorumWithout(new Set(this.#full).add(this.#options.core.id));
   }
 
-  get #space(): Space {
-    const { outputs } = this.#options;
-    if (outputs.writeRefusal() === null) return "enough";
-    if (outputs.deleteRoomBytes() === 0) return "noDeleteRoom";
-    return outputs.isReserveLow() ? "reserveLow" : "full";
+  get #room(): DiskRoom {
+    return this.#options.outputs.diskRoom();
+  }
+
+  /** The level of this replica's disk, as far as its leader can tell levels apart. */
+  get #reportedLevel(): RoomLevel {
+    const room = this.#room;
+    return REPORTED_LEVELS.find((level) => room.is(level)) ?? "ample";
   }
 
   #hasNoQuorumWithout(voters: ReadonlySet<MemberId>): boolean {
@@ -266,7 +270,7 @@ export class Leadership {
       return { ...message, reason: isRemoved ? REMOVED : this.#reason };
     }
     if (message.type !== "heartbeatReply") return message;
-    this.#reported = { reply: message, space: this.#space };
+    this.#reported = { reply: message, level: this.#reportedLevel };
     const { core: { applied }, outputs, stateCheck } = this.#options;
     const headroomRefusal = this.#hasBulkWork && outputs.headroomRefusal();
     const reply = {
@@ -275,15 +279,15 @@ export class Leadership {
       ...headroomRefusal && { headroomRefusal },
     };
     if (this.#unfitReason() === null) return reply;
-    const isFull = outputs.writeRefusal() !== null;
+    const isFull = this.#room.is("full");
     const canStandIn = !isFull && !stateCheck.isDiverged &&
       outputs.unfitReason(this.#options.core.role) !== STOPPING;
     return {
       ...reply,
       ...isFull && { diskFull: true },
       ...canStandIn && { canStandIn },
-      ...outputs.isReserveLow() && { reserveLow: true },
-      ...outputs.deleteRoomBytes() === 0 && { noDeleteRoom: true },
+      ...this.#room.is("reserveLow") && { reserveLow: true },
+      ...this.#room.is("noDeleteRoom") && { noDeleteRoom: true },
       unfit: true,
     };
   }
@@ -294,7 +298,9 @@ export class Leadership {
    */
   correctReport(): Message | null {
     const reported = this.#reported;
-    if (reported === null || reported.space === this.#space) return null;
+    if (reported === null || reported.level === this.#reportedLevel) {
+      return null;
+    }
     return this.report(reported.reply);
   }
 
@@ -346,7 +352,7 @@ export class Leadership {
   /** Call on each tick of the leader. While writes wait for a transfer, starts it without delay. */
   tick(): void {
     this.#applyProgress.tick();
-    const isFull = this.#options.outputs.writeRefusal() !== null;
+    const isFull = this.#room.is("full");
     // Disks of equal size fill up together, so wait for new reports of the followers. A transfer to
     // a follower that has just become full, too, would gain nothing.
     if (isFull && !this.#wasFull) this.#forgetCandidates();
@@ -364,7 +370,7 @@ export class Leadership {
     this.#isStandIn &&= reason !== null;
     if (reason === null) return;
     if (this.#ticks - this.#last.tick < PAUSE_TICKS_MIN) return;
-    const isFull = this.#options.outputs.writeRefusal() !== null;
+    const isFull = this.#room.is("full");
     const standIns = isFull && !this.#isStandIn ? this.#standIns : [];
     const candidates = [...this.#fit, ...standIns]
       .filter((id) => this.#mayTransferTo(id));

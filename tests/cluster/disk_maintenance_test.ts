@@ -101,13 +101,19 @@ Deno.test("disk maintenance: a little space is enough if it hasn't come free by 
 
 Deno.test("disk maintenance: a node saves space first, then refuses data, then protects its reserve", () => {
   const { maintenance, run } = node();
-  const steps = [500, 40, 0, -20, 0].map((spareMib) => {
+  const steps = [5000, 500, 40, 0, -20, -40, 0].map((spareMib) => {
     run(spareMib, 10);
-    const { isTight, writeRefusal, isReserveLow } = maintenance;
-    return [isTight, writeRefusal !== null, isReserveLow].filter(Boolean)
-      .length;
+    return maintenance.room.level;
   });
-  assertEquals(steps, [0, 1, 2, 3, 2]);
+  assertEquals(steps, [
+    "ample",
+    "limited",
+    "tight",
+    "full",
+    "reserveLow",
+    "noDeleteRoom",
+    "full",
+  ]);
 });
 
 Deno.test("disk maintenance: the journal is released in the tick in which the disk becomes tight", () => {
@@ -142,7 +148,7 @@ Deno.test("disk maintenance: groups share the room for deletes, which leaves out
   const { maintenance, run } = node(replicas);
   const shares = [5000, 100, 0, -30, -35].map((spareMib) => {
     run(spareMib, 10);
-    return Math.ceil(maintenance.deleteRoomBytes / MIB);
+    return Math.ceil(maintenance.room.deleteBytes / MIB);
   });
   assertEquals(shares, [Infinity, 17, 5, 1, 0]);
   for (const { disk } of replicas) disk.close();
@@ -155,7 +161,7 @@ Deno.test("disk maintenance: followers wait only for a compaction that is about 
   const waits = () =>
     [-45, -55].map((spareMib) => {
       run(spareMib, 10);
-      return maintenance.mustFreeSpaceFirst;
+      return maintenance.room.is("compactionAtRisk");
     });
   assertEquals(waits(), [false, false]);
   disk.saveStoreState({ ...disk.storeState, compactRevision: 1 });

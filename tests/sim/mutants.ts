@@ -1341,8 +1341,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/cluster/group/group_test.ts",
     what: "readers give way only when the disk already refuses writes",
     file: "cluster/group/housekeeping.ts",
-    find: 'if (outputs.isDiskTight()) return "disk";',
-    replace: 'if (outputs.writeRefusal() !== null) return "disk";',
+    find: 'if (outputs.diskRoom().is("tight")) return "disk";',
+    replace: 'if (outputs.diskRoom().is("full")) return "disk";',
   },
   {
     name: "sleep-through-requests",

@@ -22,6 +22,7 @@ import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { versionAt } from "../disk/sqlite_rows.ts";
 import type { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
 import { DkvError } from "../../../base/errors.ts";
+import { DiskRoom } from "../../../cluster/disk/room.ts";
 import { BackupView } from "../../../cluster/group/backup_view.ts";
 import { ALL_ROWS } from "../../../cluster/group/compaction.ts";
 import { Group } from "../../../cluster/group/group.ts";
@@ -136,15 +137,12 @@ class World {
           },
           sendSnapshot: (to) => this.snapshots.push({ from: member, to }),
           refused: (_, reason) => this.refusals.push(reason),
-          writeRefusal: () => this.full.has(member) ? "no space" : null,
+          diskRoom: () => this.#roomOf(member),
           unfitReason: () => this.unfit.get(member) ?? null,
           log: (level, text, { cause } = {}) => {
             if (level !== "info" || cause === undefined) return;
             this.causes.push(`${member} ${text}: ${cause}`);
           },
-          isDiskTight: () => this.full.has(member) || this.tight.has(member),
-          deleteRoomBytes: () => this.deleteRoom.get(member) ?? Infinity,
-          isReserveLow: () => this.lowOnReserve.has(member),
           headroomRefusal: () => {
             if (this.withoutHeadroom.has(member)) return "noDiskHeadroom";
             return this.withoutMemory.has(member) ? "noMemoryHeadroom" : null;
@@ -152,6 +150,17 @@ class World {
         },
       }),
     ]));
+  }
+
+  #roomOf(member: MemberId): DiskRoom {
+    const deleteBytes = this.deleteRoom.get(member) ?? Infinity;
+    if (!this.full.has(member)) {
+      const level = this.tight.has(member) ? "tight" : "ample";
+      return new DiskRoom(level, deleteBytes);
+    }
+    if (deleteBytes === 0) return new DiskRoom("noDeleteRoom", 0);
+    const level = this.lowOnReserve.has(member) ? "reserveLow" : "full";
+    return new DiskRoom(level, deleteBytes);
   }
 
   group(member: MemberId): Group {

@@ -1,4 +1,5 @@
 import { assertEquals } from "@std/assert";
+import { DiskRoom } from "../../../cluster/disk/room.ts";
 import { ALL_ROWS } from "../../../cluster/group/compaction.ts";
 import { Housekeeping } from "../../../cluster/group/housekeeping.ts";
 import { LIMITS } from "../../../base/limits.ts";
@@ -23,7 +24,8 @@ function housekeepingOf({ disk, store }: StoredKeys) {
     jobs: { run() {} },
     outputs: {
       ...testOutputs(new TestClock(), simpleConfiguration(["n1"])),
-      writeRefusal: () => node.isDiskFull ? "The disk is full" : null,
+      diskRoom: () =>
+        node.isDiskFull ? new DiskRoom("full", Infinity) : DiskRoom.AMPLE,
     },
     hasBytesQuota: () => false,
     isQuotaTight: () => false,

@@ -6,6 +6,7 @@
 
 import { BUILT_IN_ZONES } from "../../../base/built_in_zones.ts";
 import { CLUSTER_VERSION_MAX } from "../../../base/version.ts";
+import { DiskRoom } from "../../../cluster/disk/room.ts";
 import type { GroupOutputs } from "../../../cluster/group/group_options.ts";
 import type { Configuration } from "../../../replicate/message.ts";
 import { StoreLoader } from "../../../store/store_loader.ts";
@@ -58,13 +59,8 @@ export function testOutputs(
     isSplitFinished: () => true,
     standbyIndex: () => Infinity,
     refused: () => {},
-    writeRefusal: () => null,
-    isDiskTight: () => false,
-    deleteRoomBytes: () => Infinity,
-    mustFreeSpaceFirst: () => false,
-    isReserveLow: () => false,
+    diskRoom: () => DiskRoom.AMPLE,
     headroomRefusal: () => null,
-    diskExhausted: () => false,
     unfitReason: () => null,
     refusalToRemove: () => null,
     zoneOf: () => null,
