@@ -20,6 +20,7 @@ function node(replicas: ReplicaWithFile[] = []) {
   const log: string[] = [];
   const warnings: LogFields[] = [];
   const releases = { count: 0 };
+  const clock = new ManualClock();
   const files = {
     journal: journalInMemory(),
     spareBytes: Infinity,
@@ -29,7 +30,7 @@ function node(replicas: ReplicaWithFile[] = []) {
   const maintenance = new DiskMaintenance({
     directory: "data",
     files,
-    scheduler: new Scheduler(new ManualClock()),
+    scheduler: new Scheduler(clock),
     memoryBytesMax: 512 * MIB,
     replicas: () => replicas,
     isReplicaWaiting: () => false,
@@ -49,7 +50,7 @@ function node(replicas: ReplicaWithFile[] = []) {
     files.reserve.roomBytes = files.spareBytes + LIMITS.commitReserveBytes;
     for (let tick = 0; tick < ticks; tick++) maintenance.tick();
   };
-  return { maintenance, files, log, warnings, releases, run };
+  return { maintenance, files, log, warnings, releases, clock, run };
 }
 
 /** A replica whose open transaction has this size. */
@@ -140,6 +141,19 @@ Deno.test("disk maintenance: many replicas together keep only a share of the mem
     true,
     true,
   ]]);
+  for (const { disk } of replicas) disk.close();
+});
+
+Deno.test("disk maintenance: on a tight disk, many small commits don't pile up until they need much of the reserve", async () => {
+  const replicas = Array.from({ length: 64 }, () => replicaWithChanges(0.125));
+  const { maintenance, clock, run } = node(replicas);
+  run(50, 1);
+  assertEquals(maintenance.room.level, "tight");
+  await clock.finish();
+  const pausesMs = clock.delaysMs.filter((delayMs) => delayMs > 0);
+  run(0, 10); // Another program has taken the free space.
+  assertEquals(maintenance.room.level, "full");
+  assertEquals(pausesMs, [], "writes would outrun commits that pause");
   for (const { disk } of replicas) disk.close();
 });
 
