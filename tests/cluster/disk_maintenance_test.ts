@@ -157,6 +157,24 @@ Deno.test("disk maintenance: on a tight disk, many small commits don't pile up u
   for (const { disk } of replicas) disk.close();
 });
 
+Deno.test("disk maintenance: a disk that fills at once has room for deletes if the pending commits fit one by one", () => {
+  const acceptsDeletes = (changesMib: number[]) => {
+    const replicas = changesMib.map(replicaWithChanges);
+    const { maintenance, run } = node(replicas);
+    run(0, 1);
+    const { room } = maintenance;
+    for (const { disk } of replicas) disk.close();
+    return !room.is("noDeleteRoom");
+  };
+  // The reserve has 40 MiB more than a compaction needs.
+  const many = (count: number) => new Array<number>(count).fill(1);
+  assertEquals([many(30), many(40), [30]].map(acceptsDeletes), [
+    true,
+    false,
+    false,
+  ]);
+});
+
 Deno.test("disk maintenance: groups share the room for deletes, which leaves out pending commits and a compaction", () => {
   const replicas = [1, 2].map(replicaWithChanges);
   const { maintenance, run } = node(replicas);
