@@ -26,7 +26,7 @@ export interface ReplicaListOptions {
   readonly files: Pick<ReplicaFiles, "loadList" | "saveList">;
   /** The replica of `default`, which holds the catalogue. */
   readonly main: { readonly catalogue: CatalogueReader };
-  readonly mainDisk: Pick<ReplicaStorage, "commit" | "rows">;
+  readonly mainDisk: Pick<ReplicaStorage, "commitBlocking" | "rows">;
 }
 
 export class ReplicaList {
@@ -76,7 +76,7 @@ export class ReplicaList {
    */
   storeCatalogue(): boolean {
     const { mainDisk } = this.#options;
-    mainDisk.commit();
+    mainDisk.commitBlocking();
     return !mainDisk.rows.commits.isPostponed;
   }
 

@@ -88,7 +88,7 @@ export function deleteExtraEntries(replica: SavedReplica): void {
     if (isRight) continue;
     index.changeEntry(key, { exists: false, revision });
     while (index.mergeIfBehind());
-    if (rows.commits.isOverdue) rows.commits.commit();
+    if (rows.commits.isOverdue) rows.commits.commitBlocking();
   }
 }
 

@@ -219,7 +219,7 @@ class Rebuild {
   }
 
   #commit(): void {
-    this.#rows.commits.commit();
+    this.#rows.commits.commitBlocking();
     if (!this.#rows.commits.isPostponed) return;
     const text = "No space left next to the backup to rebuild a key index";
     throw new DkvError("DISK_FULL", text);

@@ -404,7 +404,7 @@ export function replay(
     }
     // Commit only the rows of the temporary copy. `storage.commit` would also release segments of
     // the journal, which is the original and must not change.
-    if (rows.commits.isOverdue) rows.commits.commit();
+    if (rows.commits.isOverdue) rows.commits.commitBlocking();
   }
   return store;
 }

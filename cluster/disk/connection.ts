@@ -62,6 +62,8 @@ export class Connection {
   wal!: WriteAheadLog;
   /** True if something was written since the last commit, if only to a buffer. */
   isDirty = false;
+  /** See `WriteAheadLogOptions.onProgress`. */
+  onWalProgress: (error: unknown) => void = () => {};
   readonly #options: SqliteRowsOptions;
   #damage: DkvError | null = null;
   #failure: Error | null = null;
@@ -76,9 +78,12 @@ export class Connection {
     this.run(() => {
       this.db = openDatabase(this.path, { ...this.#options, image });
       this.sql = prepareStatements(this.db, this.redo, this.#options);
-      this.wal = new WriteAheadLog(this.sql, this.#options);
+      this.wal = new WriteAheadLog(this.sql, {
+        ...this.#options,
+        onProgress: (error) => this.onWalProgress(error),
+      });
       // A killed process may have left its last commit in the cache of the operating system.
-      this.wal.sync();
+      this.wal.syncBlocking();
     });
   }
 

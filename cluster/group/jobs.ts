@@ -14,6 +14,10 @@ export type Job =
   | "apply"
   /** Continues an entry that is too large for one step. */
   | "resume"
+  /** Commits the rows, which the next entry waits for. */
+  | "commitOverdue"
+  /** Commits the rows, now that the disk has done what an earlier attempt has waited for. */
+  | "commitAgain"
   /** Sends earlier changes to the watchers that are behind. */
   | "deliverHistory"
   /** Deletes the rows of compacted versions. */
@@ -24,6 +28,8 @@ export type Job =
 const PRIORITIES = {
   apply: "apply",
   resume: "bulk",
+  commitOverdue: "apply",
+  commitAgain: "background",
   deliverHistory: "bulk",
   removeRows: "bulk",
   merge: "background",

@@ -13,7 +13,7 @@ import type { Housekeeping } from "./housekeeping.ts";
 
 export interface SnapshotRequestsOptions {
   readonly core: Pick<ReplicaStatus, "progress">;
-  readonly disk: Pick<ReplicaStorage, "commit" | "storeState">;
+  readonly disk: Pick<ReplicaStorage, "commitBlocking" | "storeState">;
   readonly applier: Pick<Applier, "betweenEntries">;
   readonly housekeeping: Pick<
     Housekeeping,
@@ -38,7 +38,7 @@ export class SnapshotRequests {
     const { disk, applier, housekeeping } = this.#options;
     applier.betweenEntries(() => {
       if (housekeeping.hasDroppedSplit) return done(null);
-      disk.commit();
+      disk.commitBlocking();
       done(disk.storeState.appliedIndex);
     });
   }

@@ -81,7 +81,7 @@ export class Standby {
     logger.info("copying the shard for its split", { child, bytes });
     // The worker copies the rows as of their last commit. That commit needn't be durable: after a
     // crash, the parent gets the same rows from its log.
-    parent.disk.commit({ inBackground: true });
+    if (!parent.disk.tryCommit()) parent.disk.commitBlocking();
     if (parent.disk.rows.commits.isPostponed) this.#giveUp(this.#noSpace());
     else files.copy(parent.disk, (copy) => this.#onCopied(copy));
   }
@@ -256,7 +256,7 @@ export class Standby {
   }
 
   #commit({ rows }: ReplicaCopy): void {
-    rows.commits.commit();
+    rows.commits.commitBlocking();
     if (rows.commits.isPostponed) throw this.#noSpace();
     this.#uncommittedBytes = 0;
   }

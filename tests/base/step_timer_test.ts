@@ -41,7 +41,7 @@ Deno.test("step timer: once a read has used up the time, the disk handles a few 
     value: new Uint8Array(100).fill(at),
   } as const));
   for (const row of all) rows.appendVersion(row);
-  rows.commits.commit();
+  rows.commits.commitBlocking();
   const positionsOf = (some: readonly { position: number }[]) =>
     some.map(({ position }) => position);
   const values = (some: readonly { position: number }[]) =>

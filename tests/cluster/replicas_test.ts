@@ -302,7 +302,7 @@ Deno.test("replicas: a restored file never runs without its part of the journal"
   a.host!.replicas.releaseJournal(["g1"]);
   for (let count = 0; count < 20; count++) {
     run(1000);
-    a.host!.replicas.main.disk.commit();
+    a.host!.replicas.main.disk.commitBlocking();
   }
   a.crash("its file is restored", 0);
   a.directory.files.set("g1", file);

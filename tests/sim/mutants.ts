@@ -603,7 +603,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a part of an entry becomes durable",
     file: "cluster/group/applier.ts",
     find: "disk.isInEntry = !done;",
-    replace: "if (!done) disk.commit();",
+    replace: "if (!done) disk.commitBlocking();",
   },
   {
     name: "large-entries-at-once",
@@ -1008,7 +1008,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "the state and its applied index are committed separately",
     file: "cluster/group/applier.ts",
     find: "this.#committed.splice(0, count);",
-    replace: "this.#committed.splice(0, count); disk.commit();",
+    replace: "this.#committed.splice(0, count); disk.commitBlocking();",
   },
   {
     name: "leader-counts-itself-early",
@@ -1243,7 +1243,7 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --only crashInWrite",
     what: "a commit omits the term and vote of the frames it covers",
     file: "cluster/disk/replica_storage.ts",
-    find: 'this.rows.save("hard", this.#hardState);',
+    find: 'if (hardState !== null) this.rows.save("hard", hardState);',
     replace: "",
   },
   {

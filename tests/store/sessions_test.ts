@@ -29,7 +29,7 @@ class Replica implements Disposable {
   }
 
   restart(): void {
-    this.rows.commits.commit();
+    this.rows.commits.commitBlocking();
     this.sessions = new Sessions(this);
   }
 
@@ -135,7 +135,7 @@ Deno.test("sessions: replicas agree, whatever they have cached or committed", ()
       for (const entry of entries) {
         const [expected, ...others] = [restarting, running, small].map(
           (replica) => {
-            if (entry.commits) replica.rows.commits.commit();
+            if (entry.commits) replica.rows.commits.commitBlocking();
             const results = replica.apply(entry.writeIds, entry);
             return {
               results,
@@ -159,7 +159,7 @@ Deno.test("sessions: a damaged id in the index doesn't make a retry pass for a n
   using replica = new Replica();
   const writeIds = replica.newClients(9);
   replica.apply(writeIds);
-  replica.rows.commits.commit();
+  replica.rows.commits.commitBlocking();
   const intact = committedImage(replica.rows);
   for (const { client } of writeIds) {
     for (const byte of [0, 255]) {

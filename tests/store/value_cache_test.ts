@@ -186,7 +186,7 @@ class CachingNode implements Disposable {
   readonly committed: Uint8Array;
 
   constructor() {
-    this.rows.commits.commit();
+    this.rows.commits.commitBlocking();
     this.committed = committedImage(this.rows);
     assertEquals(append(this.rows, [2], OLD).readValues([2]), [OLD]);
     assertLessOrEqual(1, this.#memory.values.bytes);

@@ -85,7 +85,7 @@ function writeDirectory(parent: string, content: Directory): string {
     index.changeEntry(key, { exists, revision: store.revision });
   }
   disk.saveStoreState(store.state);
-  disk.commit();
+  disk.commitBlocking();
   content.logged.forEach(append);
   disk.sync();
   disk.abandon();

@@ -59,7 +59,7 @@ function busyReplica({ hasTimeline }: { hasTimeline: boolean }): Replica {
   store.compactor.removeCompacted(300);
   assertGreater(store.state.physicalPosition, 1);
   rows.save("store", store.state);
-  rows.commits.commit();
+  rows.commits.commitBlocking();
   return replica;
 }
 
@@ -139,7 +139,7 @@ Deno.test("index rebuild: derives the entries of ready and unfinished indexes, a
       .toArray();
   const rebuild = () => {
     replica.rows.save("store", replica.store.state);
-    replica.rows.commits.commit();
+    replica.rows.commits.commitBlocking();
     const image = committedImage(replica.rows);
     const rebuilt = new SqliteRows({ path: ":memory:", image });
     rebuilt.pages.clear();

@@ -89,7 +89,7 @@ directoryTest(
           for (const replica of [first, second]) {
             replica.apply(requests, { entryMs: 50 });
           }
-          if (random.chance(100)) second.rows.commits.commit();
+          if (random.chance(100)) second.rows.commits.commitBlocking();
           // Reading would write the buffers of `first`, which its backups must do by themselves.
           moments.set(
             second.store.wallTimeMs,

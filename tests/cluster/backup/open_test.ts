@@ -331,7 +331,7 @@ Deno.test("backup/section: changes are void if the timeline has a gap or was pru
   const cursors = [true, false, true, true].map((hasTimeline) => {
     const { state } = replica.store;
     replica.apply([put("a")], { hasTimeline });
-    replica.rows.commits.commit();
+    replica.rows.commits.commitBlocking();
     return state;
   });
   const sections = () =>
@@ -499,7 +499,7 @@ Deno.test("backup/section: a pin pauses a removal in progress, except on a full 
 Deno.test("backup/section: damage in the replica's file doesn't reach a backup", () => {
   using replica = new Replica();
   replica.apply([put("some key", "some value")]);
-  replica.rows.commits.commit();
+  replica.rows.commits.commitBlocking();
   for (const text of ["some key", "some value"]) {
     const image = committedImage(replica.rows);
     image[toBuffer(image).indexOf(text)]! ^= 1;

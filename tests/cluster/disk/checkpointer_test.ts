@@ -68,8 +68,10 @@ directoryTest(
     const path = `${directory}/group.db`;
     const { checkpointer, problems } = observed();
     const rows = new SqliteRows({ path, checkpointer });
+    const ended = Promise.withResolvers();
+    rows.file.onWalProgress = ended.resolve;
     commitUntilBegun(rows, checkpointer);
-    await idle(checkpointer);
+    await ended.promise;
     assertEquals(checkpointer.state, "idle");
     const { log, checkpointed } = framesOf(path);
     assert(checkpointed > 0, `${checkpointed} of ${log} frames`);
@@ -169,7 +171,7 @@ directoryTest(
   async (directory) => {
     const { thread, checkpointer } = observed();
     const state = new Int32Array(new SharedArrayBuffer(4)).fill(IDLE);
-    thread.begin({ path: `${directory}/deleted.db`, state });
+    thread.begin({ path: `${directory}/deleted.db`, state }, () => {});
     checkpointer.begin(`${directory}/group.db`);
     await idle(checkpointer);
     // The worker creates each file that it opens.
@@ -211,8 +213,10 @@ directoryTest(
       "throw new Error('no worker')",
     );
     const rows = new SqliteRows({ path, checkpointer });
+    const ended = Promise.withResolvers();
+    rows.file.onWalProgress = ended.resolve;
     commitUntilBegun(rows, checkpointer);
-    await eventually("the loss is reported", () => lost.length > 0);
+    await ended.promise; // A commit that waits for the checkpointer would otherwise wait on.
     assertStringIncludes(lost[0] ?? "", "no worker");
     assertEquals([checkpointer.state, problems], ["absent", []]);
     const { size } = Deno.statSync(path);

@@ -140,7 +140,11 @@ Deno.test("journal: entries of every type, the term and the vote survive a resta
     assertEquals(plain(read), plain(entries));
   }
   const again = open(segments);
-  assertEquals(again.log.hardState, { term: 2 ** 40, vote: null, commit: 3 });
+  assertEquals(again.log.hardStateAt(Infinity), {
+    term: 2 ** 40,
+    vote: null,
+    commit: 3,
+  });
   assertEquals(again.log.bytes, log.bytes);
   assertThrows(() => again.log.term(5), AssertionError, "the log holds 1 to 4");
 });
@@ -330,7 +334,7 @@ Deno.test("journal: each group has a list of entries through truncation, crashes
             each.model = each.synced;
             each.start = each.mark.index;
             // Null if the mark covers it, because then the SQLite file has it.
-            const { hardState } = each.log;
+            const hardState = each.log.hardStateAt(Infinity);
             if (hardState !== null) {
               assertEquals(hardState.vote, each.model.vote);
             }
@@ -501,10 +505,10 @@ Deno.test("journal: returns a term and vote only if they are newer than the last
   log.saveHardState({ term: 1, vote: "a", commit: 0 });
   journal.sync();
   const mark = { index: 0, frame: journal.frame, voidFrame: 0 };
-  assertEquals(open(segments, { mark }).log.hardState, null);
+  assertEquals(open(segments, { mark }).log.hardStateAt(Infinity), null);
   log.saveHardState({ term: 2, vote: "b", commit: 0 });
   journal.sync();
-  assertEquals(open(segments, { mark }).log.hardState?.vote, "b");
+  assertEquals(open(segments, { mark }).log.hardStateAt(Infinity)?.vote, "b");
 });
 
 Deno.test("journal: after a snapshot, no old entry comes back", () => {
@@ -660,7 +664,7 @@ Deno.test("journal: reports a full disk while it still has space, and recovers",
   assertEquals([journal.full, journal.exhausted], [false, false]);
   const again = open(disk.copy(), RESERVED);
   assertEquals(again.log.lastIndex, log.lastIndex);
-  assertEquals(again.log.hardState?.term, 1000);
+  assertEquals(again.log.hardStateAt(Infinity)?.term, 1000);
 });
 
 Deno.test("journal: notices a full disk in time, even if clients are always waiting", () => {
@@ -785,7 +789,11 @@ Deno.test("journal: a removed group keeps no segments, and its records don't com
   const again = openJournal(segments);
   assertEquals(again.unopened, ["g1"]);
   const log = again.open("g1", mark);
-  assertEquals([log.lastIndex, log.term(1), log.hardState], [1, 7, null]);
+  assertEquals([log.lastIndex, log.term(1), log.hardStateAt(Infinity)], [
+    1,
+    7,
+    null,
+  ]);
   assertEquals(again.unopened, []);
 });
 

@@ -93,10 +93,10 @@ Deno.test("messages on disk equal a model, across commits and restarts", () => {
         assertEquals(messages.readPart(head.number, part), data);
       }
     }
-    if (random.below(150) === 0) rows.commits.commit();
+    if (random.below(150) === 0) rows.commits.commitBlocking();
     if (number % 500 !== 0) continue;
     assertEquals(scan(rows, number, 2000), model.all());
-    rows.commits.commit();
+    rows.commits.commitBlocking();
     const image = committedImage(rows);
     rows.close();
     rows = new SqliteRows({ path: ":memory:", image });
@@ -105,7 +105,7 @@ Deno.test("messages on disk equal a model, across commits and restarts", () => {
   }
   // Parts that were left behind would still take space.
   for (const head of heads) rows.messages.remove(head);
-  rows.commits.commit();
+  rows.commits.commitBlocking();
   const empty = new SqliteRows({ path: ":memory:" });
   assertEquals(rows.usedBytes, empty.usedBytes);
   for (const file of [rows, empty]) file.close();
@@ -125,7 +125,7 @@ Deno.test("the states of queues survive a commit, and clear removes everything",
     messages.putQueue(name, () => Uint8Array.of(name.charCodeAt(0)));
   }
   add(rows, 1, 10);
-  rows.commits.commit();
+  rows.commits.commitBlocking();
   messages.removeQueue("a");
   assertEquals(messages.queues(), [{ name: "\xff", data: Uint8Array.of(255) }]);
   add(rows, 2, 10);
@@ -139,7 +139,7 @@ Deno.test("the states of queues survive a commit, and clear removes everything",
 Deno.test("a large body is freed at once, so that no commit has to free many", () => {
   const rows = new SqliteRows({ path: ":memory:" });
   const head = add(rows, 1, LIMITS.messageBytesMax);
-  rows.commits.commit();
+  rows.commits.commitBlocking();
   rows.messages.countFreed(head);
   rows.messages.putPart(1, "body", NO_BYTES);
   assertThrows(() => rows.messages.readPart(1, "body"), DkvError, "missing");
@@ -157,7 +157,7 @@ Deno.test("buffered messages count as data, and the message log doesn't", () => 
   for (let index = 1; index <= 200; index++) {
     logChange(rows, index, index * 337);
     endEntry(rows, index);
-    rows.commits.commit();
+    rows.commits.commitBlocking();
   }
   assert(rows.file.bytes > 6 * MIB);
   assert(Math.abs(rows.usedBytes - emptyBytes) < 200 * KIB);
@@ -204,7 +204,7 @@ Deno.test("the message log is pruned by age, and on a full disk by size", () => 
   assertEquals(logAfter(rows, 5), [6, 7, 8, "end"]);
   rows.messages.pruneLog({ timeMs: 100, isDiskTight: false });
   assertEquals([logAfter(rows, 7), logAfter(rows, 8)], [["gap"], ["end"]]);
-  rows.commits.commit();
+  rows.commits.commitBlocking();
   rows.messages.pruneLog({ timeMs: 100, isDiskTight: false });
   assert(!rows.file.isDirty, "An idle replica must have nothing to commit");
   rows.verify();
@@ -226,7 +226,7 @@ directoryTest("verification finds damaged rows of queues", (directory) => {
     rows.messages.putQueue("q", () => Uint8Array.of(1));
     logChange(rows, 1);
     endEntry(rows, 1);
-    rows.commits.commit();
+    rows.commits.commitBlocking();
     rows.close();
     {
       using db = new DatabaseSync(path);

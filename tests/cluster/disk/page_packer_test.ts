@@ -19,14 +19,14 @@ Deno.test("page packer: removing every second version frees half of the pages", 
       (_, at) => versionAt(at + 1, new Uint8Array(valueBytes).fill(at)),
     );
     for (const version of versions) rows.appendVersion(version);
-    rows.commits.commit();
+    rows.commits.commitBlocking();
     const fullBytes = rows.usedBytes - emptyBytes;
     const even = versions.map(({ position }) => position)
       .filter((position) => position % 2 === 0);
     while (even.length > 0) {
       even.splice(0, rows.removeVersions(even.slice(0, 125)));
     }
-    rows.commits.commit();
+    rows.commits.commitBlocking();
     assertLess(rows.usedBytes - emptyBytes, 0.65 * fullBytes);
     for (const { position, value } of versions) {
       if (position % 2 === 0) continue;

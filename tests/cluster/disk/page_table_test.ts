@@ -84,7 +84,7 @@ Deno.test("page table: after a snapshot, no read gets a cached page of the old f
 
 function deleteAll({ store, disk }: StoredKeys): void {
   applyEntry(store, [delRange(ALL)], 1);
-  disk.commit();
+  disk.commitBlocking();
 }
 
 Deno.test("page table: records take the space that docs/limits.md states", () => {
@@ -104,7 +104,7 @@ Deno.test("page table: records take the space that docs/limits.md states", () =>
     const value = JSON.stringify({ email: id(), team: id(), at }).padEnd(400);
     applyEntry(store, [put(`user/${id()}`, value)], 1);
   }
-  keys.disk.commit();
+  keys.disk.commitBlocking();
   assertLess(rows.file.bytes / count, 1350);
 });
 

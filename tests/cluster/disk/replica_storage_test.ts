@@ -14,7 +14,7 @@ import { plain } from "../../harness/bytes.ts";
 import { breakDisks } from "../../harness/broken_disk.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { directoryTest } from "../../harness/needs.ts";
-import { versionAt } from "./sqlite_rows.ts";
+import { versionAt, walSynced } from "./sqlite_rows.ts";
 import { TestStorage } from "./storage.ts";
 import { committedImage } from "../../harness/image.ts";
 
@@ -49,7 +49,7 @@ Deno.test("ReplicaStorage: makes log, term and vote durable with a sync, and row
   disk.saveHardState({ term: 1, vote: "a", commit: 1 });
   disk.rows.appendVersion(versionRow(1));
   disk.saveStoreState(applied(1));
-  disk.commit();
+  disk.commitBlocking();
   disk.rows.appendVersion(versionRow(2));
   disk.saveStoreState(applied(2));
   disk.dropEntries(1);
@@ -68,7 +68,7 @@ Deno.test("ReplicaStorage: makes log, term and vote durable with a sync, and row
     assertEquals(disk.rows.scanVersions(0, 9).length, 1);
     // This commit covers the frames that so far only the journal had.
     disk.saveStoreState({ ...applied(1), revision: 7 + starts });
-    disk.commit();
+    disk.commitBlocking();
   }
 });
 
@@ -89,16 +89,71 @@ Deno.test("ReplicaStorage: commits its rows after enough bytes of the log", () =
   write(++index);
   write(++index);
   assert(disk.isCommitDue);
-  disk.commit();
+  disk.commitBlocking();
   write(++index);
   assert(!disk.isCommitDue);
   disk.commitSoon();
   assert(disk.isCommitDue, "asked for");
-  disk.commit();
+  disk.commitBlocking();
   while (!disk.isCommitOverdue) write(++index);
-  disk.commit();
+  disk.commitBlocking();
   assert(!disk.isCommitOverdue);
 });
+
+Deno.test("ReplicaStorage: a commit waits until its last entry is durable in the journal", () => {
+  const cases = {
+    appended: () => {},
+    dropped: (disk: TestStorage) => disk.dropEntries(2),
+  };
+  for (const [name, afterApplying] of Object.entries(cases)) {
+    let disk = open();
+    // The journal has an entry with this index, but not the one that is applied.
+    disk.appendEntries([batch(1), batch(2)], null);
+    disk.sync();
+    disk.appendEntries([batch(2, 2)], 2);
+    disk.saveStoreState({ ...EMPTY_STATE, appliedIndex: 2, appliedTerm: 2 });
+    afterApplying(disk);
+    assertEquals([disk.tryCommit(), disk.isCommitReady], [false, false], name);
+    assert(disk.journal.dirty, "the commit has synced the journal");
+    disk.sync();
+    disk.appendEntries([batch(3, 2)], null); // No commit waits for a later entry.
+    assertEquals([disk.isCommitReady, disk.tryCommit()], [true, true], name);
+    assert(!disk.isCommitReady);
+    disk = disk.restart();
+    assertEquals([disk.storeState.appliedIndex, disk.lastIndex], [2, 2]);
+  }
+});
+
+Deno.test("ReplicaStorage: a commit saves the term and vote that are durable in the journal", () => {
+  let disk = open();
+  const durable = { term: 1, vote: "a", commit: 0 };
+  disk.saveHardState(durable);
+  disk.sync();
+  disk.appendEntries([batch(1, 2)], null);
+  disk.saveHardState({ term: 2, vote: null, commit: 1 });
+  disk.rows.appendVersion(versionRow(1));
+  assert(disk.tryCommit());
+  disk = disk.restart();
+  assertEquals([disk.hardState, disk.lastIndex], [durable, 0]);
+});
+
+directoryTest(
+  "ReplicaStorage: a commit waits for the sync of the commit before it",
+  async (directory) => {
+    const disk = open(`${directory}/group.db`);
+    disk.rows.appendVersion(versionRow(1));
+    assert(disk.tryCommit());
+    disk.rows.appendVersion(versionRow(2));
+    disk.urgeCommit();
+    assert(disk.isCommitReady);
+    assertEquals([disk.tryCommit(), disk.isCommitReady], [false, false]);
+    await new Promise<void>((resolve) => disk.onProgress = resolve);
+    assert(disk.isCommitReady && disk.isCommitOverdue);
+    assertEquals([disk.tryCommit(), disk.isCommitOverdue], [true, false]);
+    await walSynced(disk.rows);
+    disk.close();
+  },
+);
 
 Deno.test("ReplicaStorage: truncates a conflicting tail, but never an applied entry", () => {
   const disk = open();
@@ -131,7 +186,7 @@ Deno.test("ReplicaStorage: drops a prefix of the log and still returns the term 
   assertThrows(() => disk.dropEntries(3), AssertionError, "applied up to 2");
   const before = disk.logBytes;
   disk.dropEntries(2);
-  disk.commit();
+  disk.commitBlocking();
   disk = disk.restart();
   assertEquals([disk.firstIndex, disk.lastIndex, disk.term(2)], [3, 3, 1]);
   assert(disk.logBytes > 0 && disk.logBytes < before, "the log has shrunk");
@@ -205,7 +260,7 @@ directoryTest(
     const disk = open(path);
     disk.appendEntries([batch(1)], null);
     disk.saveHardState({ term: 1, vote: "a", commit: 0 });
-    disk.commit();
+    disk.commitBlocking();
     disk.appendEntries([batch(2)], null);
     disk.abandon();
     const again = open(path);
@@ -239,10 +294,10 @@ directoryTest(
   "ReplicaStorage: the journal keeps what a commit covers until its sync in the background has succeeded",
   async (directory) => {
     const { disk, isReleased } = withDroppedEntries(`${directory}/group.db`);
-    disk.commit({ inBackground: true });
+    assert(disk.tryCommit());
     assertEquals([disk.rows.file.isDirty, isReleased()], [false, false]);
     // A later sync may succeed although the first one has lost pages.
-    disk.commit();
+    disk.commitBlocking();
     assertEquals(isReleased(), false);
     await eventually("the journal is released", isReleased);
     disk.close();
@@ -257,7 +312,7 @@ directoryTest(
     const { disk, isReleased } = withDroppedEntries(`${live}/group.db`);
     const walBytes = () => Deno.statSync(`${live}/group.db-wal`).size;
     const syncedBytes = walBytes();
-    disk.commit({ inBackground: true });
+    assert(disk.tryCommit());
     // Nothing is awaited from here on, so the storage never learns that the sync has ended.
     const cuts = [syncedBytes, walBytes() - 1, walBytes()];
     const states = cuts.map((bytes) => {
@@ -287,12 +342,12 @@ directoryTest(
       );
       {
         using _ = breakDisks({ onlySyncs: true });
-        if (inBackground) disk.commit({ inBackground });
-        else assertThrows(() => disk.commit(), DkvError, "has failed");
+        if (inBackground) assert(disk.tryCommit());
+        else assertThrows(() => disk.commitBlocking(), DkvError, "has failed");
       }
       if (inBackground) {
         await eventually("the failure is noticed", () => disk.isCommitDue);
-        assertThrows(() => disk.commit(), DkvError, "has failed");
+        assertThrows(() => disk.commitBlocking(), DkvError, "has failed");
         assertThrows(() => disk.makeSpace(), DkvError, "has failed");
       }
       assertEquals(isReleased(), false);
@@ -331,7 +386,7 @@ function filled(path: string): TestStorage {
   const applied = { appliedIndex: 2, appliedTerm: 1, position: 1 };
   disk.saveStoreState({ ...EMPTY_STATE, ...applied });
   disk.saveConfiguration({ ...BOOTSTRAP, learners: ["d"] }, 2);
-  disk.commit();
+  disk.commitBlocking();
   return disk;
 }
 
@@ -382,7 +437,7 @@ directoryTest(
     const follower = open(`${directory}/follower.db`);
     follower.appendEntries([batch(1, 1, "diverged")], null);
     follower.saveHardState({ term: 10, vote: "c", commit: 0 });
-    follower.commit();
+    follower.commitBlocking();
     assertThrows(
       () =>
         follower.installSnapshot({ path: `${directory}/copy.db` }, {
@@ -418,7 +473,7 @@ Deno.test("ReplicaStorage: a flipped bit in the name or type of a value is repor
   rows.sessions.put({ place: 1, client: "client", data: Uint8Array.of(1) });
   rows.putSetting({ kind: "user", name: "ada", data: Uint8Array.of(1) });
   rows.putSetting({ kind: "group", name: "g1", data: Uint8Array.of(1) });
-  rows.commits.commit();
+  rows.commits.commitBlocking();
   const intact = committedImage(rows);
   rows.close();
   const read = (image: Uint8Array) => {

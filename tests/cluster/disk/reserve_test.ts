@@ -108,7 +108,7 @@ smallDiskTest(
     const release = reserve.release.bind(reserve);
     reserve.release = (bytes) => (attempts++, release(bytes));
     appendRows(rows, count);
-    rows.commits.commit();
+    rows.commits.commitBlocking();
     disks.dropBallast("a");
     disks.addBallast("a", RESERVE_BYTES + MIB);
     for (let round = 0; round < 5; round++) rows.commits.checkpoint();
@@ -152,7 +152,7 @@ smallDiskTest(
       disk.appendEntries([{ index, term: 1, type: "empty" }], null);
       disk.saveStoreState({ ...disk.storeState, appliedIndex: index });
       disk.dropEntries(index);
-      disk.commit();
+      disk.commitBlocking();
     }
     assert(disk.rows.commits.isPostponed);
     disk.close();
@@ -257,7 +257,7 @@ smallDiskTest(
     commitRow(rows, ROW_BYTES);
     for (let round = 0; round < 50; round++) {
       rows.save("hard", String(round % 10).repeat(RESERVE_BYTES / 40));
-      rows.commits.commit();
+      rows.commits.commitBlocking();
     }
     assertEquals(rows.commits.isPostponed, false);
     assert(reserve.missingBytes < MIB, `${reserve.missingBytes} bytes used`);

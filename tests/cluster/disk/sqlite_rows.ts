@@ -27,13 +27,18 @@ export function versionAt(position: number, value: Uint8Array): VersionRow {
   };
 }
 
-/** Adds a row with a random value and commits. */
-export function commitRow(rows: SqliteRows, bytes: number): void {
+/** Adds a row with a random value. Commit it before the next row. */
+export function addRow(rows: SqliteRows, bytes: number): void {
   const position = countOf(rows) + 1;
   const value = crypto.getRandomValues(new Uint8Array(bytes));
   rows.appendVersion(versionAt(position, value));
   rows.save("store", position);
-  rows.commits.commit();
+}
+
+/** Adds a row with a random value and commits. */
+export function commitRow(rows: SqliteRows, bytes: number): void {
+  addRow(rows, bytes);
+  rows.commits.commitBlocking();
 }
 
 /** Adds rows without a commit, as a log entry does that deletes `count` keys. */
@@ -43,6 +48,17 @@ export function appendRows(rows: SqliteRows, count: number): void {
     rows.appendVersion(versionAt(position, new Uint8Array(200).fill(position)));
   }
   rows.save("store", last);
+}
+
+/** Resolves when no sync of the write-ahead log runs in the background. */
+export async function walSynced({ file }: SqliteRows): Promise<void> {
+  const { onWalProgress } = file;
+  while (file.wal.isSyncing) {
+    await new Promise((resolve) => {
+      file.onWalProgress = (error) => resolve(onWalProgress(error));
+    });
+  }
+  file.onWalProgress = onWalProgress;
 }
 
 /** Opens a file again, and checks that it is intact and has `count` commits. */

@@ -39,7 +39,7 @@ export class StoredKeys implements Disposable {
       const request = put(this.#random.hex(8).padEnd(keyBytes, "k"));
       applyEntry(this.store, [ttlMs > 0 ? { ...request, ttlMs } : request], 1);
     }
-    this.disk.commit();
+    this.disk.commitBlocking();
   }
 
   [Symbol.dispose](): void {

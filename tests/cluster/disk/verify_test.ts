@@ -58,7 +58,7 @@ directoryTest(
       rows.messages.putHead(headOf(number));
       rows.messages.putPart(number, "body", VALUE);
     }
-    rows.commits.commit();
+    rows.commits.commitBlocking();
     let removed = 0;
     const walSizes: number[] = [];
     using db = interleaved(path, () => {
@@ -71,7 +71,7 @@ directoryTest(
     assertEquals(walSizes.at(-1), 0);
 
     rows.messages.putHead(headOf(101));
-    rows.commits.commit();
+    rows.commits.commitBlocking();
     const { code } = assertThrows(() => verifyLiveFile(db, path), DkvError);
     assertEquals(code, "DATA_CORRUPT");
   },
@@ -112,7 +112,7 @@ directoryTest(
       for (let count = 0; count < 150; count++) {
         rows.appendVersion(versionAt(++position, VALUE));
       }
-      rows.commits.commit();
+      rows.commits.commitBlocking();
       return true;
     };
     write();

@@ -204,7 +204,7 @@ Deno.test("version block: a disk returns the same versions as a list", () => {
             held.push(row);
           }
         } else if (kind === "commit") {
-          rows.commits.commit();
+          rows.commits.commitBlocking();
           [durable, durableNext] = [held.slice(), next];
         } else if (kind === "reopen") {
           rows = reopened(rows);

@@ -1,36 +1,60 @@
-import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertGreater,
+  assertLess,
+  assertThrows,
+} from "@std/assert";
+import { Buffer } from "node:buffer";
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../../base/errors.ts";
+import { integrityProblem } from "../../../cluster/disk/schema.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import type { Checkpointer } from "../../../cluster/disk/wal.ts";
 import { directoryTest } from "../../harness/needs.ts";
 import {
+  addRow,
   appendRows,
   assertCommits,
   commitRow,
   countOf,
+  walSynced,
 } from "./sqlite_rows.ts";
 
 /** The limit of a log without a reserve. */
 const LIMIT_BYTES = 2 * 1024 * 1024;
-const COMMITS_MAX = 5000;
+const COMMITS_MAX = 1000;
+const ROW_BYTES = 60_000;
+/** A loss of power keeps or loses each unsynced block of this size. */
+const BLOCK_BYTES = 4096;
 const LONG_ENTRY_ROWS = 100_000;
 
-/** A checkpointer that enters the state `next` when it is started. */
+/** A checkpointer that works until the test lets it finish. */
 class FakeCheckpointer implements Checkpointer {
   state: Checkpointer["state"] = "idle";
+  onEnd = () => {};
   begun = 0;
   settled = 0;
-  readonly #next: Checkpointer["state"];
+  #path = "";
 
-  constructor(next: Checkpointer["state"]) {
-    this.#next = next;
+  begin(path: string): void {
+    assertEquals(this.state, "idle");
+    this.#path = path;
+    this.begun++;
+    this.state = "working";
   }
 
-  begin(): void {
-    assertEquals(this.state, "idle");
-    this.begun++;
-    this.state = this.#next;
+  /** Copies as the worker does, if a checkpoint has begun. */
+  finish(): void {
+    if (this.state !== "working") return;
+    using db = new DatabaseSync(this.#path);
+    db.exec("PRAGMA wal_checkpoint(PASSIVE)");
+    this.end("idle");
+  }
+
+  end(state: Checkpointer["state"]): void {
+    this.state = state;
+    this.onEnd();
   }
 
   settle(): void {
@@ -44,26 +68,54 @@ class FakeCheckpointer implements Checkpointer {
   }
 }
 
-/** A SQLite file that receives small commits. */
+/** A SQLite file that is committed in the background, like the file of a replica. */
 class TestFile implements Disposable {
+  readonly checkpointer = new FakeCheckpointer();
   readonly rows: SqliteRows;
   readonly path: string;
 
-  constructor(path: string, checkpointer: Checkpointer) {
+  constructor(path: string) {
     this.path = path;
-    this.rows = new SqliteRows({ path, checkpointer });
+    this.rows = new SqliteRows({ path, checkpointer: this.checkpointer });
+    this.rows.file.onWalProgress = (error) => {
+      assertEquals(error, null);
+      this.rows.commits.continueRestart();
+    };
+    this.rows.commits.continueRestart();
   }
 
-  commit(): void {
-    commitRow(this.rows, 2000);
+  synced(): Promise<void> {
+    return walSynced(this.rows);
   }
 
-  commitUntil(what: string, isReached: () => boolean): void {
+  /** Adds a row and commits. Throws if the commit would have to wait for the checkpointer. */
+  async commit(): Promise<void> {
+    await this.synced();
+    addRow(this.rows, ROW_BYTES);
+    this.rows.commits.commitInBackground();
+    await this.synced();
+  }
+
+  async commitUntil(what: string, isReached: () => boolean): Promise<void> {
     for (let commits = 0; commits < COMMITS_MAX; commits++) {
       if (isReached()) return;
-      this.commit();
+      await this.commit();
     }
     throw new Error(`After ${COMMITS_MAX} commits, still waiting for: ${what}`);
+  }
+
+  /** Commits until the log is at its limit. `between` runs between the commits. */
+  fill(between = () => {}): Promise<void> {
+    return this.commitUntil("commits must wait", () => {
+      if (this.rows.file.wal.awaitsCheckpointer) return true;
+      between();
+      return false;
+    });
+  }
+
+  /** Lets the checkpointer finish all its work. */
+  copyAll(): void {
+    while (this.checkpointer.state === "working") this.checkpointer.finish();
   }
 
   /** Grows only with checkpoints. */
@@ -82,35 +134,177 @@ class TestFile implements Disposable {
 }
 
 directoryTest(
-  "WriteAheadLog: leaves copying to the checkpointer, and restarts when everything is copied",
-  (directory) => {
-    const checkpointer = new FakeCheckpointer("working");
-    /** Copies as the worker does, while the next transaction is open. */
-    const copy = (path: string) => {
-      if (checkpointer.state !== "working") return;
-      using db = new DatabaseSync(path);
-      db.exec("PRAGMA wal_checkpoint(PASSIVE)");
+  "WriteAheadLog: the checkpointer copies all of the log, which restarts without losing the open transaction",
+  async (directory) => {
+    using file = new TestFile(`${directory}/file.db`);
+    const { checkpointer, rows } = file;
+    for (let round = 1; round <= 3; round++) {
+      await file.fill(() => checkpointer.finish());
+      assertGreater(file.walBytes, LIMIT_BYTES);
+      assertLess(file.walBytes, LIMIT_BYTES * 1.1);
+      assertGreater(checkpointer.begun, 3 * round, "it copies in parts");
+      const count = countOf(rows) + 1000;
+      appendRows(rows, 1000);
+      assertGreater(rows.file.redo.bytes, 0, "the rows are only in a buffer");
+      file.copyAll();
+      assert(
+        rows.file.wal.isBusy,
+        "no commit may come before the restart is synced",
+      );
+      await file.synced();
+      rows.commits.commitInBackground();
+      assertEquals(rows.scanVersions(0, count + 1).length, count);
+    }
+    await file.commit();
+    assertEquals(checkpointer.settled, 0, "a commit has blocked");
+    const count = countOf(rows);
+    rows.close();
+    assertCommits(file.path, count);
+  },
+);
 
-      checkpointer.state = "idle";
-    };
-    using file = new TestFile(`${directory}/file.db`, checkpointer);
-    file.commitUntil("the checkpointer starts", () => checkpointer.begun > 0);
-    assert(file.walBytes < LIMIT_BYTES / 3, `${file.walBytes} bytes`);
+/**
+ * Fills the log, lets `restart` overwrite its beginning, and opens all files that a loss of power
+ * could leave. Returns false if one of them has lost a commit or is damaged.
+ */
+async function survivesAllCrashes(
+  directory: string,
+  restart: (file: TestFile) => void,
+): Promise<boolean> {
+  using file = new TestFile(`${directory}/file.db`);
+  // The first log begins with one large commit, and only later logs have a short valid beginning.
+  await file.fill();
+  file.copyAll();
+  await file.fill();
+  const count = countOf(file.rows);
+  const before = Deno.readFileSync(`${file.path}-wal`);
+  restart(file);
+  const after = Deno.readFileSync(`${file.path}-wal`);
+  await file.synced();
+  assertEquals(after.length, before.length);
+  const blockOf = (log: Uint8Array, at: number) =>
+    log.subarray(at, at + BLOCK_BYTES);
+  const changed: number[] = [];
+  for (let at = 0; at < before.length; at += BLOCK_BYTES) {
+    if (Buffer.compare(blockOf(before, at), blockOf(after, at)) !== 0) {
+      changed.push(at);
+    }
+  }
+  assertEquals(changed[0], 0, "the log has a new header");
+  const copy = `${directory}/copy.db`;
+  for (let kept = 0; kept < 2 ** changed.length; kept++) {
+    const log = before.slice();
+    for (const [bit, at] of changed.entries()) {
+      if ((kept >> bit) % 2 === 1) log.set(blockOf(after, at), at);
+    }
+    Deno.copyFileSync(file.path, copy);
+    Deno.writeFileSync(`${copy}-wal`, log);
+    if (savedCountIn(copy) !== count) return false;
+  }
+  return true;
+}
+
+/** Like `countOf`, for a closed file; null if the file is damaged. */
+function savedCountIn(path: string): number | null {
+  using db = new DatabaseSync(path);
+  try {
+    db.exec("PRAGMA synchronous=OFF");
+    if (integrityProblem(db) !== null) return null;
+    const row = db.prepare("SELECT data FROM state WHERE name = 'store'").get();
+    return Number(row?.["data"]);
+  } catch {
+    return null;
+  }
+}
+
+directoryTest(
+  "WriteAheadLog: a loss of power during the restart loses no commit",
+  async (directory) => {
+    assert(await survivesAllCrashes(directory, (file) => file.copyAll()));
+  },
+);
+
+directoryTest(
+  "WriteAheadLog: a loss of power would lose commits if the restart had four pages",
+  async (directory) => {
+    const isSafe = await survivesAllCrashes(directory, ({ rows: { file } }) => {
+      file.sql.rollback.run();
+      file.sql.checkpoint.get();
+      // This changes the first page, the pointer map, and a page for each table.
+      file.db.exec("BEGIN; CREATE TABLE a (x); CREATE TABLE b (x); COMMIT");
+    });
+    assert(!isSafe);
+  },
+);
+
+directoryTest(
+  "WriteAheadLog: commits wait for a checkpointer that is late, which then copies the rest",
+  async (directory) => {
+    using file = new TestFile(`${directory}/file.db`);
+    const { checkpointer, fileBytes, rows } = file;
+    await file.fill();
+    assertLess(file.walBytes, LIMIT_BYTES * 1.1);
+    assertEquals([checkpointer.begun, file.fileBytes], [1, fileBytes]);
+    assert(!rows.commits.mustAwaitRestart);
+    appendRows(rows, LONG_ENTRY_ROWS);
+    assert(
+      rows.commits.mustAwaitRestart,
+      "the restart has ever more to replay",
+    );
+    checkpointer.end("idle"); // It has missed the later commits.
+    assertEquals([checkpointer.begun, rows.file.wal.isBusy], [2, true]);
+    checkpointer.finish();
+    assert(!rows.commits.mustAwaitRestart);
+    await file.synced();
+    assertGreater(rows.file.wal.roomBytes, LIMIT_BYTES * 0.9);
+  },
+);
+
+directoryTest(
+  "WriteAheadLog: no commit waits for a long reader, or for the copy of the backlog that it leaves",
+  async (directory) => {
+    using file = new TestFile(`${directory}/file.db`);
+    const { checkpointer } = file;
+    await file.commit();
+    using reader = new DatabaseSync(file.path);
+    reader.exec("BEGIN; SELECT count(*) FROM sqlite_schema");
+    await file.commitUntil("the log is large", () => {
+      checkpointer.finish();
+      return file.walBytes > 3 * LIMIT_BYTES;
+    });
+    reader.exec("COMMIT");
+    await file.commitUntil(
+      "the copy begins",
+      () => checkpointer.state === "working",
+    );
+    for (let count = 0; count < 10; count++) await file.commit();
+    // The checkpointer has copied the backlog, but must still sync the file.
+    reader.exec("PRAGMA wal_checkpoint(PASSIVE)");
+    await file.commit();
+    const { walBytes } = file;
+    for (let count = 0; count < 10; count++) {
+      file.copyAll();
+      await file.commit();
+    }
+    assertLess(
+      file.walBytes,
+      walBytes + 3 * ROW_BYTES,
+      "the log has not restarted",
+    );
     assertEquals(checkpointer.settled, 0);
-    file.commitUntil("a commit copies the rest", () => {
-      copy(file.path);
-      return checkpointer.settled > 0;
-    });
-    const most = file.walBytes;
-    assert(most >= LIMIT_BYTES && most < LIMIT_BYTES * 1.2, `${most} bytes`);
-    const { begun } = checkpointer;
-    assert(begun >= 3 && begun <= 5, `started ${begun} times`);
-    file.commitUntil("a commit copies the rest again", () => {
-      copy(file.path);
-      return checkpointer.settled > 1;
-    });
-    assert(file.walBytes < most * 1.05, `${most}, ${file.walBytes}`);
-    assert(checkpointer.begun > begun);
+  },
+);
+
+directoryTest(
+  "WriteAheadLog: commits go on if a reader keeps the drained log from restarting",
+  async (directory) => {
+    using file = new TestFile(`${directory}/file.db`);
+    await file.commit();
+    using reader = new DatabaseSync(file.path);
+    reader.exec("BEGIN; SELECT count(*) FROM sqlite_schema");
+    await file.fill();
+    file.copyAll();
+    for (let count = 0; count < 10; count++) await file.commit();
     const count = countOf(file.rows);
     file.rows.close();
     assertCommits(file.path, count);
@@ -118,120 +312,51 @@ directoryTest(
 );
 
 directoryTest(
-  "WriteAheadLog: a commit waits for a checkpointer that is late, and copies the rest",
-  (directory) => {
-    const checkpointer = new FakeCheckpointer("working");
-    using file = new TestFile(`${directory}/file.db`, checkpointer);
-    const { fileBytes } = file;
-    file.commitUntil("a commit waits for the checkpointer", () => {
-      if (checkpointer.settled === 0) assertEquals(file.fileBytes, fileBytes);
-      return checkpointer.settled > 0;
-    });
-    const { walBytes } = file;
-    assert(
-      walBytes > LIMIT_BYTES * 1.2 && walBytes < LIMIT_BYTES * 1.3,
-      `${walBytes} bytes`,
-    );
-    assert(file.fileBytes > fileBytes);
-    // The log has restarted, and its first part is small again.
-    assertEquals([checkpointer.state, checkpointer.begun], ["idle", 1]);
-    file.commitUntil("the checkpointer starts", () => checkpointer.begun === 2);
-    assertEquals(file.walBytes, walBytes);
-  },
-);
-
-directoryTest(
-  "WriteAheadLog: the checkpointer copies the backlog that a long reader leaves",
-  (directory) => {
-    const checkpointer = new FakeCheckpointer("idle");
-    using file = new TestFile(`${directory}/file.db`, checkpointer);
-    using reader = new DatabaseSync(file.path);
-    reader.exec("BEGIN; SELECT count(*) FROM sqlite_schema");
-    while (file.walBytes < 3 * LIMIT_BYTES) commitRow(file.rows, 60_000);
-    reader.exec("COMMIT");
-    const { fileBytes } = file;
-    const { begun } = checkpointer;
-    while (checkpointer.begun === begun && file.fileBytes === fileBytes) {
-      commitRow(file.rows, 60_000);
+  "WriteAheadLog: commits make the checkpoints if the checkpointer fails or is lost",
+  async (directory) => {
+    for (const state of ["failed", "absent"] as const) {
+      using file = new TestFile(`${directory}/${state}.db`);
+      await file.fill();
+      const { fileBytes, walBytes } = file;
+      file.checkpointer.end(state);
+      await file.commit();
+      assertGreater(file.fileBytes, fileBytes);
+      for (let count = 0; count < 5; count++) await file.commit();
+      assertLess(file.walBytes, walBytes + 2 * ROW_BYTES);
     }
-    assertEquals(file.fileBytes, fileBytes, "a commit has copied the backlog");
-    // Once the checkpointer has copied the backlog, the log restarts.
-    reader.exec("PRAGMA wal_checkpoint(PASSIVE)");
-    const { walBytes } = file;
-    for (let count = 0; count < 10; count++) commitRow(file.rows, 60_000);
-    assertLess(file.walBytes, walBytes + 3 * 60_000);
   },
 );
 
 directoryTest(
-  "WriteAheadLog: no commit waits while the checkpointer syncs the backlog that it has copied",
-  (directory) => {
-    const checkpointer = new FakeCheckpointer("idle");
-    using file = new TestFile(`${directory}/file.db`, checkpointer);
-    using reader = new DatabaseSync(file.path);
-    reader.exec("BEGIN; SELECT count(*) FROM sqlite_schema");
-    while (file.walBytes < 2 * LIMIT_BYTES) commitRow(file.rows, 60_000);
-    reader.exec("COMMIT");
-    checkpointer.state = "working";
-    reader.exec("PRAGMA wal_checkpoint(PASSIVE)");
-    const { settled } = checkpointer;
-    commitRow(file.rows, 60_000);
-    assertEquals(checkpointer.settled, settled);
+  "WriteAheadLog: blocking commits restart the log without waiting for a late checkpointer",
+  async (directory) => {
+    using file = new TestFile(`${directory}/file.db`);
+    await file.synced();
+    for (let count = 0; count < 100; count++) commitRow(file.rows, ROW_BYTES);
+    assertLess(file.walBytes, LIMIT_BYTES * 1.2);
+    file.rows.close();
+    assertCommits(file.path, 100);
   },
 );
 
 directoryTest(
-  "WriteAheadLog: a commit makes the checkpoint that the checkpointer could not make",
-  (directory) => {
-    const checkpointer = new FakeCheckpointer("failed");
-    using file = new TestFile(`${directory}/file.db`, checkpointer);
-    const { fileBytes } = file;
-    file.commitUntil("the checkpointer starts", () => checkpointer.begun === 1);
-    assertEquals(file.fileBytes, fileBytes);
-    file.commit();
-    assert(file.fileBytes > fileBytes);
-    assertEquals([checkpointer.state, checkpointer.settled], ["idle", 1]);
-  },
-);
-
-directoryTest(
-  "WriteAheadLog: commits make the checkpoints if the checkpointer is absent",
-  (directory) => {
-    const checkpointer = new FakeCheckpointer("absent");
-    using file = new TestFile(`${directory}/file.db`, checkpointer);
-    const { fileBytes } = file;
-    file.commitUntil(
-      "a commit makes a checkpoint",
-      () => file.fileBytes > fileBytes,
-    );
-    const { walBytes } = file;
-    assert(walBytes >= LIMIT_BYTES && walBytes < LIMIT_BYTES * 1.2);
-    assertEquals(checkpointer.begun, 1);
-  },
-);
-
-directoryTest(
-  "SqliteRows: the commit of a long entry leaves the copy of its pages to the checkpointer",
-  (directory) => {
-    const checkpointer = new FakeCheckpointer("working");
-    using file = new TestFile(`${directory}/file.db`, checkpointer);
+  "WriteAheadLog: no commit waits for the copy of a long entry, and later commits don't use its room",
+  async (directory) => {
+    using file = new TestFile(`${directory}/file.db`);
+    await file.synced();
     appendRows(file.rows, LONG_ENTRY_ROWS);
     const { fileBytes } = file;
-    file.rows.commits.commit();
-    file.commit();
-    assertEquals([checkpointer.begun, checkpointer.settled], [1, 0]);
-    assertEquals(file.fileBytes, fileBytes);
-    // The extra room was for that commit only.
-    file.rows.commits.checkpoint();
-    const { settled } = checkpointer;
-    let commits = 0;
-    file.commitUntil("a commit waits", () => {
-      commits++;
-      return checkpointer.settled > settled;
-    });
-    assert(commits * 2000 < LIMIT_BYTES, `${commits} commits`);
+    file.rows.commits.commitInBackground();
+    await file.commit();
+    assertEquals([file.checkpointer.begun, file.fileBytes], [1, fileBytes]);
+    const { walBytes } = file;
+    for (let count = 0; count < 50; count++) {
+      file.copyAll();
+      await file.commit();
+    }
+    assertLess(file.walBytes, walBytes + LIMIT_BYTES);
     file.rows.close();
-    assertCommits(file.path, LONG_ENTRY_ROWS + commits);
+    assertCommits(file.path, LONG_ENTRY_ROWS + 51);
   },
 );
 
@@ -253,7 +378,10 @@ directoryTest(
     Deno.truncateSync(`${path}-wal`);
     assertThrows(() => rows.readVersion(1), DkvError);
     Deno.writeFileSync(`${path}-wal`, log);
-    const { code } = assertThrows(() => rows.commits.commit(), DkvError);
+    const { code } = assertThrows(
+      () => rows.commits.commitBlocking(),
+      DkvError,
+    );
     rows.abandon();
     assertCommits(path, 10);
     assertEquals(code, "DISK_FAILED");
@@ -261,48 +389,21 @@ directoryTest(
 );
 
 directoryTest(
-  "SqliteRows: once the checkpointer has copied a long entry, later commits don't use its room",
-  (directory) => {
-    const path = `${directory}/file.db`;
-    const checkpointer = new FakeCheckpointer("idle");
-    using file = new TestFile(path, checkpointer);
-    appendRows(file.rows, LONG_ENTRY_ROWS);
-    file.rows.commits.commit();
-    const { walBytes } = file;
-    const worker = new DatabaseSync(path);
-    // Each commit leaves more than a small remainder.
-    for (let count = 0; count < 100; count++) {
-      worker.exec("PRAGMA wal_checkpoint(PASSIVE)");
-      commitRow(file.rows, 60_000);
-    }
-    worker.close();
-    assertLess(file.walBytes, walBytes + LIMIT_BYTES);
-  },
-);
-
-directoryTest(
   "SqliteRows: waits for the checkpointer before a checkpoint, a replacement and closing",
-  (directory) => {
-    const checkpointer = new FakeCheckpointer("working");
-    using file = new TestFile(`${directory}/file.db`, checkpointer);
-    const { rows } = file;
+  async (directory) => {
+    using file = new TestFile(`${directory}/file.db`);
+    const { checkpointer, rows } = file;
+    await file.synced();
     const begin = () => {
-      const { begun } = checkpointer;
-      file.commitUntil(
-        "the checkpointer starts",
-        () => checkpointer.begun > begun,
-      );
+      while (checkpointer.state === "idle") commitRow(rows, ROW_BYTES);
       return checkpointer.settled;
     };
     let settled = begin();
     rows.commits.checkpoint();
     assertEquals(checkpointer.settled, settled + 1);
 
-    using other = new TestFile(
-      `${directory}/other.db`,
-      new FakeCheckpointer("idle"),
-    );
-    other.commit();
+    using other = new TestFile(`${directory}/other.db`);
+    await other.commit();
     settled = begin();
     rows.replaceWith(other.rows);
     assertEquals(checkpointer.settled, settled + 1);

@@ -36,7 +36,7 @@ directoryTest(
     disk.makeSpace();
     merges.reclaim();
     const merge = () => {
-      while (mergeInBackground(merges, disk)) disk.commit();
+      while (mergeInBackground(merges, disk)) disk.commitBlocking();
     };
     using reader = new DatabaseSync(path, { readOnly: true });
     reader.exec("BEGIN; SELECT count(*) FROM event");
@@ -66,6 +66,7 @@ directoryTest(
     const blockedBytes: number[] = [];
     const checkpointer: Mutable<Checkpointer> = {
       state: "absent",
+      onEnd() {},
       begin: () => checkpointer.state = "working",
       settle: () => blockedBytes.push(restBytesAfter("NOOP")),
       close() {},
@@ -85,9 +86,9 @@ directoryTest(
         checkpointer.state = "idle";
       }
       while (mergeInBackground(merges, disk));
-      if (disk.isCommitDue) disk.commit();
+      if (disk.isCommitDue) disk.commitBlocking();
     }
-    disk.commit();
+    disk.commitBlocking();
     assert(!merges.isMerging);
     assertLess(Math.max(...blockedBytes), MIB);
   },

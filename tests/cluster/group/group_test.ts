@@ -1923,7 +1923,7 @@ Deno.test("group: a large entry waits until the one before it is committed or cl
   }
   const call = world.propose(leader, delRange({ start: "k", end: "l" }));
   world.tick(25);
-  first!.commits.commit();
+  first!.commits.commitBlocking();
   world.tick(25);
   assertEquals([call.outcome, world.leader.core.term], [null, term]);
   second!.abandon();
@@ -2044,7 +2044,7 @@ Deno.test("group: only a replica with a full disk merges its key index for a few
   world.tickUntil(() => {
     // A merge waits for these commits, which `DiskMaintenance` makes in a node.
     for (const disk of world.disks.values()) {
-      if (disk.isCommitDue) disk.commit();
+      if (disk.isCommitDue) disk.commitBlocking();
     }
     return full!.bytes < 0.7 * other!.bytes;
   });
