@@ -35,7 +35,7 @@ import { StaleAddresses } from "./cluster/stale_addresses.ts";
 import { QuestionConnections } from "./cluster/peer/question_connections.ts";
 import { checkRuntime } from "./cluster/runtime_check.ts";
 import { TimeZoneSource } from "./cluster/time_zone_source.ts";
-import { type MemberIdentity, saveIdentity } from "./cluster/peer/identity.ts";
+import { identityFile, type MemberIdentity } from "./cluster/peer/identity.ts";
 import { askWith, serveQuestions } from "./cluster/peer/questions.ts";
 import { quietGrpc } from "./cluster/peer/rpc.ts";
 import type { CertificatePaths } from "./base/tls/certificate_files.ts";
@@ -295,7 +295,7 @@ export class Node {
       directory,
       identity,
       defaultLoader,
-      saveIdentity: (next) => saveIdentity(directory, next),
+      identityFile: identityFile(directory),
       known: this.#enrollment.known,
       stale: new StaleAddresses(directory),
       ask: askWith(this.#credentials, this.#questionConnections),

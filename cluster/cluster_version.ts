@@ -14,8 +14,9 @@
  * @module
  */
 
+import type { OnDurable } from "../base/background_files.ts";
 import { DkvError } from "../base/errors.ts";
-import { unlessFull } from "../base/files.ts";
+import { isNoSpace } from "../base/files.ts";
 import type { Logger } from "../base/log.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import type { Hello } from "../proto/generated/peer.ts";
@@ -29,8 +30,10 @@ export interface ClusterVersionOptions {
   readonly nodeId: string;
   /** The version in the data directory at the start. */
   readonly saved: number;
-  /** Writes a version into the data directory, durably. Throws if the disk is full. */
-  readonly save: (version: number) => void;
+  /** Writes a version into the data directory, durably and in the background. */
+  readonly save: (version: number, done: OnDurable) => void;
+  /** Called after each attempt to save, when {@linkcode ClusterVersion.current} is up to date. */
+  readonly onSaved: OnDurable;
   /** The journal writes new records in the format of the version that is set here. */
   readonly journal: { format: number };
   readonly hellos: () => Hellos;
@@ -44,10 +47,12 @@ export class ClusterVersion {
   #current: number;
   /** The version in the data directory. */
   #saved: number;
+  /** The highest version that this node has seen. It becomes current once it is saved. */
+  #observed: number;
 
   constructor(options: ClusterVersionOptions) {
     this.#options = options;
-    this.#current = this.#saved = options.saved;
+    this.#current = this.#saved = this.#observed = options.saved;
     options.journal.format = this.#current;
   }
 
@@ -55,46 +60,67 @@ export class ClusterVersion {
     return this.#current;
   }
 
-  /** Adopts the version of another node or of a log entry, unless it is lower. */
+  /** True while a higher version is being saved. */
+  get isRising(): boolean {
+    return this.#observed > this.#current;
+  }
+
+  /** Saves and then adopts the version of another node or of a log entry, unless it is lower. */
   observe(version: number): void {
-    if (version <= this.#current) return;
-    this.#current = version;
-    this.save();
+    if (version > this.#observed) this.#raise(version);
+  }
+
+  /** Saves the current version, if the disk was too full for that before. */
+  save(): void {
+    if (this.#saved < this.#current && !this.isRising) {
+      this.#raise(this.#current);
+    }
+  }
+
+  /** A full disk doesn't hold the version back, because the node must still apply deletes. */
+  #raise(version: number, done?: OnDurable): void {
+    const { save, onSaved } = this.#options;
+    this.#observed = version;
+    save(version, (error) => {
+      if (error === null) this.#saved = version;
+      const mayAdopt = error === null || isNoSpace(error);
+      if (mayAdopt && version > this.#current) this.#adopt(version);
+      onSaved(error);
+      done?.(mayAdopt ? null : error);
+    });
+  }
+
+  #adopt(version: number): void {
     const { journal, logger, onRaised } = this.#options;
-    journal.format = version;
+    this.#current = journal.format = version;
     logger.info(`the cluster version is now ${version}`);
     onRaised();
   }
 
-  /** Saves a new version, unless the disk is full: then a later call does it. */
-  save(): void {
-    if (this.#saved === this.#current) return;
-    unlessFull(() => {
-      this.#options.save(this.#current);
-      this.#saved = this.#current;
-    });
-  }
-
   /**
    * Raises the version to the newest version that this release supports. Make a linearizable read
-   * first, or this node may overlook a new member that runs an older release.
+   * first, or this node may overlook a new member that runs an older release. Calls `done` once
+   * the version is current, or with the error of the disk.
    *
    * @throws {DkvError} UPGRADE_REQUIRED if a node, this one included, is older than another node,
    * or if a member is down, so that its release is unknown.
    */
-  finalize(): void {
+  finalize(done: OnDurable): void {
     const { nodeId, hellos } = this.#options;
     const releases = new Map<string, Release | null>([[nodeId, OWN_RELEASE]]);
     for (const [id, hello] of hellos()) {
       releases.set(id, hello && releaseOf(hello));
     }
     const obstacles = obstaclesToUpgrade(releases);
-    if (obstacles.length === 0) return this.observe(CLUSTER_VERSION_MAX);
-    throw new DkvError(
-      "UPGRADE_REQUIRED",
-      `Cannot finalize the upgrade: ${obstacles.join(", ")}. ` +
-        "Start every member with the new release, or remove it",
-    );
+    if (obstacles.length > 0) {
+      throw new DkvError(
+        "UPGRADE_REQUIRED",
+        `Cannot finalize the upgrade: ${obstacles.join(", ")}. ` +
+          "Start every member with the new release, or remove it",
+      );
+    }
+    if (this.#current === CLUSTER_VERSION_MAX) done(null);
+    else this.#raise(CLUSTER_VERSION_MAX, done);
   }
 }
 

@@ -17,6 +17,7 @@
  */
 
 import { isSameAddress } from "../base/address.ts";
+import type { OnDurable } from "../base/background_files.ts";
 import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
@@ -64,6 +65,8 @@ export interface PeerAddressesOptions {
   /** Remembers the data directory of each member, and refuses any other directory. */
   readonly known: Pick<KnownMembers, "refusalOf" | "remember">;
   readonly stale: StaleAddresses;
+  /** Called when `known` or `stale` has tried to save a change. */
+  readonly onSaved: OnDurable;
   /** True if this node has an open connection to the other node. */
   readonly isConnected: (nodeId: NodeId) => boolean;
   /** Whether this process is permitted to connect to `host:port`. */
@@ -137,7 +140,7 @@ export class PeerAddresses {
    */
   recordStart(): void {
     const { stale, config, directory, logger } = this.#options;
-    stale.save();
+    stale.saveStart();
     if (this.#movedFrom !== null) {
       logger.info(
         `${directory} was last used at ${this.#movedFrom}, and may be a copy. So this node looks ` +
@@ -163,7 +166,8 @@ export class PeerAddresses {
 
   /** Call with an address that an operator has given for a node. It is no longer stale. */
   confirm(given: NodeAddress): void {
-    if (this.#options.stale.update({ confirmed: [given] })) {
+    const { stale, onSaved } = this.#options;
+    if (stale.update({ confirmed: [given] }, onSaved)) {
       this.#configurations = [];
     }
   }
@@ -401,7 +405,7 @@ export class PeerAddresses {
     if (!isMember && members.includes(running) && isConnected(nodeId)) {
       return `${running} is still running, so ${memberId} cannot replace it`;
     }
-    if (isMember) known.remember(memberId, hello);
+    if (isMember) known.remember(memberId, hello, this.#options.onSaved);
     this.#hellos.set(nodeId, hello);
     this.#zones.set(nodeId, hello.zone || null);
     // The next tick computes the addresses again, and this node connects to the new one.
@@ -417,12 +421,12 @@ export class PeerAddresses {
    * Returns true if the stale addresses have changed.
    */
   #updateStale({ staleAddresses }: Hello): boolean {
-    const { main, identity, stale } = this.#options;
+    const { main, identity, stale, onSaved } = this.#options;
     const isJoining = isRejoined(identity.memberId) && !main.hasJoined;
     return stale.update({
       learned: isJoining || stale.text !== "" ? staleAddresses : "",
       confirmed: [this.#own, ...this.#hellos.values()],
-    });
+    }, onSaved);
   }
 
   /**

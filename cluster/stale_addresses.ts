@@ -15,7 +15,12 @@
 
 import { z } from "zod";
 import { canonicalAddress, isSameAddress } from "../base/address.ts";
-import { checked, readJson, unlessFull, writeJson } from "../base/files.ts";
+import {
+  type JsonDisk,
+  JsonFile,
+  type OnDurable,
+} from "../base/background_files.ts";
+import { checked, unlessFull } from "../base/files.ts";
 import { MEMBERS_MAX } from "../replicate/members.ts";
 
 /** A node, and a `host:port` for it. */
@@ -37,19 +42,18 @@ const STALE_MAX = 4 * MEMBERS_MAX;
 
 /** The address of a data directory and its stale addresses, saved in `address.json`. */
 export class StaleAddresses {
-  readonly #path: string;
-  readonly #writeJson: typeof writeJson;
+  readonly #file: JsonFile;
   /** Null until the directory has been used at an address. */
   #address: string | null;
   #stale: ReadonlySet<string>;
-  #isSaved = true;
+  /** True if {@linkcode startAt} has found another address than the file has. */
+  #hasNewAddress = false;
 
   /** @throws {DkvError} DATA_CORRUPT */
-  constructor(directory: string, files = { readJson, writeJson }) {
-    this.#path = `${directory}/address.json`;
-    this.#writeJson = files.writeJson;
-    const json = files.readJson(this.#path);
-    const saved = json === undefined ? null : checked(this.#path, json, SAVED);
+  constructor(directory: string, disk?: JsonDisk) {
+    const file = this.#file = new JsonFile(`${directory}/address.json`, disk);
+    const json = file.read();
+    const saved = json === undefined ? null : checked(file.path, json, SAVED);
     this.#address = saved?.address ?? null;
     this.#stale = new Set(saved?.stale);
   }
@@ -57,6 +61,14 @@ export class StaleAddresses {
   /** The stale addresses as `ID=HOST:PORT,…`; empty if there are none. */
   get text(): string {
     return [...this.#stale].join();
+  }
+
+  /**
+   * True while an {@linkcode update} is being saved. The node must not take log entries meanwhile:
+   * after a crash, it would have their addresses without knowing that they are stale.
+   */
+  get isSaving(): boolean {
+    return this.#file.isWriting;
   }
 
   has(stored: NodeAddress): boolean {
@@ -67,7 +79,7 @@ export class StaleAddresses {
    * Call at each start, with the addresses that the cluster has stored. They become stale if the
    * node has another address than at its last start, unless the cluster expects the node here. In
    * that case of a move, the result is the previous address, and otherwise null. Nothing is written
-   * until {@linkcode save}.
+   * until {@linkcode saveStart}.
    */
   startAt(own: NodeAddress, stored: readonly NodeAddress[]): string | null {
     const previous = this.#address;
@@ -79,25 +91,26 @@ export class StaleAddresses {
       ? [...entries, entryOf({ ...own, address: previous })]
       : [];
     this.#stale = this.#changed(left, [own]);
-    this.#isSaved = false;
+    this.#hasNewAddress = true;
     return hasMoved ? previous : null;
   }
 
   /**
    * Adds the stale addresses of another node, as in {@linkcode text}, and then removes the
-   * addresses that have proved right. Returns true if anything has changed.
+   * addresses that have proved right. Returns true if anything has changed. The change is then
+   * saved in the background, and `done` gets the outcome.
    */
   update(
     { learned = "", confirmed }: {
       learned?: string | undefined;
       confirmed: readonly NodeAddress[];
     },
+    done: OnDurable,
   ): boolean {
     const before = this.text;
     this.#stale = this.#changed(learned.split(",").filter(Boolean), confirmed);
     if (this.text === before) return false;
-    this.#isSaved = false;
-    this.save();
+    this.#file.writeLater(this.#contents, done);
     return true;
   }
 
@@ -110,14 +123,21 @@ export class StaleAddresses {
     return new Set([...entries].slice(-STALE_MAX));
   }
 
-  /** A full disk must not keep the node from starting. Its next start then sees the move again. */
-  save(): void {
-    if (this.#isSaved) return;
-    const saved = { address: this.#address, stale: [...this.#stale] };
-    unlessFull(() => {
-      this.#writeJson(this.#path, saved);
-      this.#isSaved = true;
-    });
+  /**
+   * Saves the result of {@linkcode startAt}, and blocks meanwhile. A full disk must not keep the
+   * node from starting. Its next start then sees the move again.
+   */
+  saveStart(): void {
+    if (this.#hasNewAddress) unlessFull(() => this.#file.write(this.#contents));
+  }
+
+  /** Gives up the writes in the background. */
+  halt(): void {
+    this.#file.cancel();
+  }
+
+  get #contents(): unknown {
+    return { address: this.#address, stale: [...this.#stale] };
   }
 }
 

@@ -126,7 +126,7 @@ export interface AdminServiceOptions
   /** False if this node's disk has no room for a new replica. */
   readonly hasDiskHeadroom: () => boolean;
   /** Raises the cluster version, or throws UPGRADE_REQUIRED. */
-  readonly finalize: () => void;
+  readonly finalize: () => Promise<void>;
   /** Starts a verification of this node's files. */
   readonly verify: () => void;
   /** All nodes and groups, as far as this node knows. */
@@ -336,7 +336,7 @@ export class AdminService {
     const action = "finalize the upgrade";
     return this.#options.audit.run(action, options, async () => {
       await this.admit({ type: "administer", action }, options);
-      this.#options.finalize();
+      await this.#options.finalize();
       // From now on, every log entry carries the new version. So any command brings it into the
       // log, also a command without an effect.
       await afterChange(

@@ -174,7 +174,10 @@ function adminOf(
     state: () => host.balancing.state,
     hasDiskHeadroom: () => host.maintenance.hasHeadroom(),
     splitAdviceOn: (id) => host.balancing.splitAdviceOn(id),
-    finalize: () => host.version.finalize(),
+    finalize: () =>
+      new Promise((resolve, reject) =>
+        host.version.finalize((error) => error ? reject(error) : resolve())
+      ),
     verify: () => host.verification.request(),
   });
 }

@@ -179,7 +179,7 @@ const FILE_WRITE_REGEXP =
 
 /** The storage of replicas, which orders its own syncs, and the durable helper itself. */
 const FILE_WRITERS_REGEXP =
-  /^(cluster\/disk\/|cluster\/snapshot|base\/files\.ts)/;
+  /^(cluster\/disk\/|cluster\/snapshot|base\/(background_)?files\.ts)/;
 
 /** The number of lines with which other modules write files without `base/files.ts`. */
 const DIRECT_WRITES: Readonly<Record<string, number>> = {

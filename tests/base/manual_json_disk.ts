@@ -35,7 +35,7 @@ export class ManualJsonDisk implements JsonDisk {
     end(error);
   }
 
-  /** Ends all writes, including those that begin meanwhile. */
+  /** Ends all writes, including the writes that begin meanwhile. */
   endWrites(): void {
     while (this.#running.size > 0) this.endWrite();
   }

@@ -22,7 +22,7 @@ async function openHost(directory: string) {
     "../../base/tls/peer_credentials.ts"
   );
   const { NodeMetrics } = await import("../../cluster/metrics.ts");
-  const { asMember, KnownMembers, openIdentity } = await import(
+  const { asMember, identityFile, KnownMembers, openIdentity } = await import(
     "../../cluster/peer/identity.ts"
   );
   const [address = ""] = freeAddresses(1);
@@ -53,7 +53,7 @@ async function openHost(directory: string) {
       config,
       directory,
       identity,
-      saveIdentity: () => {},
+      identityFile: identityFile(directory),
       known: new KnownMembers(directory),
       stale: new StaleAddresses(directory),
       ask: () => {},

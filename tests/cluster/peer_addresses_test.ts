@@ -76,7 +76,13 @@ class Fixture {
       stale: new StaleAddresses("data/node1", {
         readJson: () => disk.saved,
         writeJson: (_path, json) => void (disk.saved = json),
+        writeJsonLater(_path, json, done) {
+          disk.saved = json;
+          done(null);
+          return () => {};
+        },
       }),
+      onSaved: () => {},
       isConnected: () => this.isConnected,
       mayReach: (address) => !this.forbidden.has(address),
       onAddresses: () => this.onAddresses(),

@@ -7,6 +7,7 @@ import { RemovalCheck } from "../../cluster/removal_check.ts";
 import type { Hello, Report } from "../../proto/generated/peer.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { MemberId } from "../../replicate/message.ts";
+import { ManualJsonDisk } from "../base/manual_json_disk.ts";
 
 const ALL = ["node1", "node2"];
 const OTHERS = ["node2"];
@@ -47,9 +48,8 @@ class Fixture {
       leader: null as MemberId | null,
       latestConfiguration: simpleConfiguration(OTHERS),
     };
-    const files = { readJson: () => undefined, writeJson: () => {} };
-    const known = new KnownMembers("data", files);
-    known.remember("node2", helloFrom("node2"));
+    const known = new KnownMembers("data", new ManualJsonDisk());
+    known.remember("node2", helloFrom("node2"), () => {});
     this.#check = new RemovalCheck({
       main: this.main,
       applied: () => this.applied,

@@ -65,7 +65,7 @@ export function servicesOf(
     historyOf: () => undefined,
     splitAdviceOn: () => null,
     hasDiskHeadroom: () => true,
-    finalize: () => {},
+    finalize: () => Promise.resolve(),
     verify: () => {},
     ...shared,
     addresses: { ofMember: () => undefined, confirm: () => {} },

@@ -7,6 +7,7 @@
 
 import { trueWallMs } from "./clock.ts";
 import { BUILT_IN_ZONES } from "../../base/built_in_zones.ts";
+import type { OnDurable } from "../../base/background_files.ts";
 import type { Cancel, Clock } from "../../base/clock.ts";
 import type { Config } from "../../base/config.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
@@ -22,6 +23,7 @@ import { NodeMetrics } from "../../cluster/metrics.ts";
 import type { Report } from "../../proto/generated/peer.ts";
 import {
   asMember,
+  identityFile,
   KnownMembers,
   newIdentity,
 } from "../../cluster/peer/identity.ts";
@@ -29,6 +31,7 @@ import type { Question } from "../../cluster/peer/questions.ts";
 import type { Cluster } from "./cluster.ts";
 import { type Directory, emptyDirectory, SimFiles } from "./directory.ts";
 import { Crashed, type Phase } from "./disk.ts";
+import { jsonDiskOf } from "./json_disk.ts";
 import { SimPeers } from "./peers.ts";
 import { SimSnapshots } from "./snapshots.ts";
 import { Random } from "./random.ts";
@@ -165,10 +168,7 @@ export class Process implements Clock {
     this.#rate = cluster.plan.clockRates[cluster.machines.indexOf(machine)]! /
       1000;
     this.#metrics = new NodeMetrics();
-    this.#known = new KnownMembers(name, {
-      readJson: () => directory.peers,
-      writeJson: (_path, peers) => directory.peers = structuredClone(peers),
-    });
+    this.#known = new KnownMembers(name, jsonDiskOf(this, "peers"));
     this.#bootstrap = new Bootstrap({
       config: cluster.config,
       identity: () => directory.identity,
@@ -263,6 +263,23 @@ export class Process implements Clock {
     if (failing !== null) throw new Crashed(`${failing} a write`);
   }
 
+  /**
+   * Makes a change durable after the time of a sync in the background, and then calls `done`. The
+   * machine may lose power before that, and the disk may fail.
+   */
+  syncLater(change: () => void, done: OnDurable): Cancel {
+    const { diskRandom, syncMs } = this.machine;
+    return this.after(1 + diskRandom.below(30) + syncMs, () => {
+      try {
+        this.mayFail(change);
+      } catch (error) {
+        if (!(error instanceof Crashed)) throw error;
+        return done(error);
+      }
+      done(null);
+    });
+  }
+
   /** Draws the duration of a write. */
   writeMs(): number {
     const ms = this.machine.random.between(0, this.machine.writeMsMax);
@@ -346,14 +363,10 @@ export class Process implements Clock {
       config: this.machine.config,
       directory: name,
       identity: { ...directory.identity, memberId: member! },
-      saveIdentity: (identity) =>
-        this.files!.write(() => directory.identity = identity),
+      identityFile: identityFile(name, jsonDiskOf(this, "identity")),
       known: this.#known,
       // Simulated machines never change their addresses.
-      stale: new StaleAddresses(name, {
-        readJson: () => undefined,
-        writeJson: () => {},
-      }),
+      stale: new StaleAddresses(name, jsonDiskOf(this, "address")),
       ask: ({ nodeId }, question) => this.#ask(nodeId, question),
       logger: new Logger({ node: name, sink }),
       metrics: this.#metrics,

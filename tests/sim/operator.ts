@@ -141,8 +141,7 @@ export class Operator {
     ) return;
     process!.run(() => {
       try {
-        host.version.finalize();
-        this.#cluster.count("upgrades");
+        host.version.finalize(() => this.#cluster.count("upgrades"));
       } catch (error) {
         if (!hasCode(error, "UPGRADE_REQUIRED")) throw error;
       }

@@ -18,6 +18,7 @@ import {
   retire,
   saveIdentity,
 } from "../../../cluster/peer/identity.ts";
+import { ManualJsonDisk } from "../../base/manual_json_disk.ts";
 import { NodeProcess, type NodeSpec } from "../../../cli/launch/launcher.ts";
 import { parseConfig } from "../../../base/config.ts";
 import { clusterTest, eventually, TestCluster } from "../../harness/cluster.ts";
@@ -193,12 +194,12 @@ directoryTest(
 
 directoryTest(
   "identity: a member with a new data directory is refused",
-  (directory) => {
+  async (directory) => {
     const known = new KnownMembers(directory);
     const first = { incarnation: "aa", position: 3 };
     const other = { incarnation: "bb", position: 3 };
     assertEquals(known.refusalOf("node2", first), null);
-    known.remember("node2", first);
+    await new Promise((resolve) => known.remember("node2", first, resolve));
     assertEquals(known.refusalOf("node2", first), null);
     assertStringIncludes(known.refusalOf("node2", other) ?? "", "new data");
     assertEquals(known.refusalOf("node2/bb", other), null);
@@ -211,7 +212,7 @@ directoryTest(
     again.advance("node2", 4);
     assertStringIncludes(again.refusalOf("node2", first) ?? "", "older copy");
     assertEquals(again.positionOf("aa"), 5);
-    again.save();
+    again.close();
     assertEquals(new KnownMembers(directory).positionOf("aa"), 5);
     again.bootstrap(new Map([["node1", "dd"], ["node2", "ee"]]));
     assertEquals([...new KnownMembers(directory).founders], [
@@ -229,21 +230,16 @@ directoryTest(
 );
 
 Deno.test("identity: a node with a full disk admits a new member, and saves it once it has space", () => {
-  let isFull = true;
-  let saved: unknown;
-  const files = {
-    readJson: () => saved,
-    writeJson(_path: string, json: unknown) {
-      if (isFull) throw Object.assign(new Error("full"), { code: "ENOSPC" });
-      saved = json;
-    },
-  };
-  const known = new KnownMembers("data", files);
-  known.remember("node4/aa", { incarnation: "aa", position: 3 });
+  const disk = new ManualJsonDisk();
+  const known = new KnownMembers("data", disk);
+  known.remember("node4/aa", { incarnation: "aa", position: 3 }, () => {});
+  assertEquals(known.isSaving("node4/aa"), true);
+  disk.endWrite(Object.assign(new Error("full"), { code: "ENOSPC" }));
+  assertEquals(known.isSaving("node4/aa"), false);
   assertEquals(known.positionOf("aa"), 3);
-  isFull = false;
-  known.save();
-  assertEquals(new KnownMembers("data", files).positionOf("aa"), 3);
+  known.save(() => {});
+  disk.endWrite();
+  assertEquals(new KnownMembers("data", disk).positionOf("aa"), 3);
 });
 
 // ------------------------------------------------------------------ real nodes
