@@ -51,6 +51,8 @@ smallDisksTest(
       count * keyBytes,
       LIMITS.commitReserveBytes - LIMITS.compactionReserveBytes,
     );
+    // The log line comes through a pipe, so it may arrive after the refusal.
+    await eventually("the node's warning", () => timesFull(cluster) > 0);
     assertEquals(timesFull(cluster), 1);
     disks.addBallast("node1", 0);
     const created = await runOn(cluster, "database", "create", "more");
