@@ -9,9 +9,12 @@ import { Buffer } from "node:buffer";
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../../base/errors.ts";
 import { integrityProblem } from "../../../cluster/disk/schema.ts";
+import { isFull } from "../../../cluster/disk/errors.ts";
+import { DiskReserve } from "../../../cluster/disk/reserve.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import type { Checkpointer } from "../../../cluster/disk/wal.ts";
-import { directoryTest } from "../../harness/needs.ts";
+import { directoryTest, needs, tempDir } from "../../harness/needs.ts";
+import { mayMount, SmallDisks } from "../../harness/small_disks.ts";
 import {
   addRow,
   appendRows,
@@ -48,7 +51,12 @@ class FakeCheckpointer implements Checkpointer {
   finish(): void {
     if (this.state !== "working") return;
     using db = new DatabaseSync(this.#path);
-    db.exec("PRAGMA wal_checkpoint(PASSIVE)");
+    try {
+      db.exec("PRAGMA wal_checkpoint(PASSIVE)");
+    } catch (error) {
+      if (!isFull(this.#path, error)) throw error;
+      return this.end("failed");
+    }
     this.end("idle");
   }
 
@@ -74,9 +82,13 @@ class TestFile implements Disposable {
   readonly rows: SqliteRows;
   readonly path: string;
 
-  constructor(path: string) {
+  constructor(path: string, reserve?: DiskReserve) {
     this.path = path;
-    this.rows = new SqliteRows({ path, checkpointer: this.checkpointer });
+    this.rows = new SqliteRows({
+      path,
+      reserve,
+      checkpointer: this.checkpointer,
+    });
     this.rows.file.onWalProgress = (error) => {
       assertEquals(error, null);
       this.rows.commits.continueRestart();
@@ -94,6 +106,19 @@ class TestFile implements Disposable {
     addRow(this.rows, ROW_BYTES);
     this.rows.commits.commitInBackground();
     await this.synced();
+  }
+
+  /** Adds a row, and commits as a replica does whose disk may turn out to be full. */
+  async commitOnFullDisk(): Promise<void> {
+    const { commits } = this.rows;
+    commits.beginEntry();
+    addRow(this.rows, ROW_BYTES);
+    if (!commits.full) {
+      this.copyAll();
+      await this.synced();
+    }
+    if (commits.full) commits.commitBlocking();
+    else commits.commitInBackground();
   }
 
   async commitUntil(what: string, isReached: () => boolean): Promise<void> {
@@ -414,3 +439,61 @@ directoryTest(
     assertEquals(checkpointer.state, "absent");
   },
 );
+
+/** Each brings a file to one of the moments around the restart of its log. */
+const MOMENTS: Record<string, (file: TestFile) => Promise<void>> = {
+  "is empty, and must restart": async ({ rows }) => {
+    await walSynced(rows);
+    rows.commits.checkpoint();
+  },
+  "is being synced": async ({ rows }) => {
+    await walSynced(rows);
+    addRow(rows, ROW_BYTES);
+    rows.commits.commitInBackground();
+  },
+  "is draining": (file) => file.fill(),
+  "is restarting": async (file) => {
+    await file.fill();
+    file.copyAll();
+    assert(file.rows.file.wal.isSyncing);
+  },
+};
+
+for (const [moment, reach] of Object.entries(MOMENTS)) {
+  needs(
+    ["read", "write", "mount"],
+    `WriteAheadLog: no row is lost if the disk fills while the log ${moment}`,
+    async () => {
+      for (const reserveBytes of [0, 4 * LIMIT_BYTES]) {
+        await using dir = await tempDir();
+        const bytes = 12 * LIMIT_BYTES;
+        using disks = new SmallDisks(dir.path, { ids: ["a"], bytes });
+        const path = disks.dataDir("a");
+        const reserve = new DiskReserve(`${path}.reserve`, reserveBytes);
+        reserve.refill();
+        let count;
+        {
+          using file = new TestFile(path, reserve);
+          const { commits } = file.rows;
+          await reach(file);
+          count = countOf(file.rows);
+          disks.addBallast("a", 0);
+          // These rows are more than the log's file can take without growing.
+          for (let at = 0; at < 2 * LIMIT_BYTES; at += ROW_BYTES) {
+            await file.commitOnFullDisk();
+            count++;
+            if (commits.isPostponed) break;
+          }
+          assertEquals(commits.isPostponed, reserveBytes === 0);
+          disks.dropBallast("a");
+          commits.checkpoint();
+          assertEquals(commits.full, false);
+          commits.continueRestart();
+          await file.commit();
+        }
+        assertCommits(path, count + 1);
+      }
+    },
+    { ignore: !mayMount() },
+  );
+}
