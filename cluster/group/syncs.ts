@@ -2,7 +2,7 @@
  * Writes Raft's entries, term and vote to the journal, and holds back votes and acknowledgements
  * until an fsync has made what they promise durable (Raft thesis, 3.8).
  *
- * A slow fsync runs in the background, as with `AsyncStorageWrites` in etcd's raft, so reads and
+ * The fsync runs in the background, as with `AsyncStorageWrites` in etcd's raft, so reads and
  * heartbeats go on. Several fsyncs may be in progress, and their results are handled in order.
  *
  * @module

@@ -30,8 +30,6 @@ async function reportedMs(
     });
   };
   try {
-    // A sync runs in the background if the last write was large.
-    segment.write(0, new Uint8Array(8192));
     return await new Promise((resolve) =>
       segment.startSync((_error, durationMs) => resolve(durationMs))
     );

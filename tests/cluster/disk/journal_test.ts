@@ -224,26 +224,17 @@ Deno.test("journal: a blocking sync doesn't hide the failure of one in the backg
 });
 
 directoryTest(
-  "journal: stops blocking once its disk turns out to be slow",
+  "journal: never blocks for the sync of a frame, however small",
   async (directory) => {
     const { journal, log } = open(new SegmentFiles(`${directory}/group.db`));
     using stack = new DisposableStack();
     stack.defer(() => journal.close());
-    const { prototype } = Deno.FsFile;
-    const { syncDataSync } = prototype;
-    stack.defer(() => prototype.syncDataSync = syncDataSync);
-    prototype.syncDataSync = function () {
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
-      syncDataSync.call(this);
-    };
-    const blocked: boolean[] = [];
     for (let index = 1; index <= 5; index++) {
       log.append(batch(index));
       const synced = new Promise((resolve) => journal.afterSync(resolve));
-      blocked.push(journal.frame === index);
+      assertEquals(journal.frame, index - 1);
       assertEquals([await synced, journal.frame], [null, index]);
     }
-    assertEquals([blocked[0], blocked.at(-1)], [true, false]);
   },
 );
 
