@@ -1224,9 +1224,9 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --only crash",
     seed: 13,
     what: "a reused segment of the journal keeps its salt",
-    file: "cluster/disk/journal.ts",
-    find: "const salt = this.#renewSalt(segment);",
-    replace: "const salt = readSalt(segment);",
+    file: "cluster/disk/spare_segments.ts",
+    find: "const salt = newSalt();",
+    replace: "const salt = segment.read(0, 12);",
   },
   {
     name: "value-passes-as-frame",
