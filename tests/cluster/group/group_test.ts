@@ -22,6 +22,8 @@ import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { versionAt } from "../disk/sqlite_rows.ts";
 import type { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
 import { DkvError } from "../../../base/errors.ts";
+import type { Mutable } from "../../../base/protobuf.ts";
+import type { Checkpointer } from "../../../cluster/disk/wal.ts";
 import { DiskRoom } from "../../../cluster/disk/room.ts";
 import { BackupView } from "../../../cluster/group/backup_view.ts";
 import { ALL_ROWS } from "../../../cluster/group/compaction.ts";
@@ -1903,6 +1905,76 @@ Deno.test("group: a backlog is applied in steps, between which Raft goes on and 
   }
   world.run();
   assertEquals(seen, [5, 5, 5]);
+});
+
+/** A cluster whose leader has just committed its rows, and must now wait for its checkpointer. */
+function withDrainingLeader() {
+  const checkpointers = MEMBERS.map((): Mutable<Checkpointer> => ({
+    state: "idle",
+    onEnd() {},
+    begin() {},
+    settle() {},
+    close() {},
+  }));
+  const bootstrap = simpleConfiguration([...MEMBERS]);
+  const disks = checkpointers.map((checkpointer) =>
+    new TestStorage({
+      path: ":memory:",
+      bootstrap,
+      checkpointer,
+      commitBytes: 10_000,
+    })
+  );
+  const { world, leader } = elected(new World({}, [], { disks }));
+  const disk = world.disks.get(leader.member)!;
+  assert(disk.tryCommit());
+  const checkpointer = checkpointers[[...world.disks.values()].indexOf(disk)]!;
+  checkpointer.state = "working";
+  const endCheckpoint = () => {
+    checkpointer.state = "idle";
+    checkpointer.onEnd();
+  };
+  return { world, leader, disk, endCheckpoint };
+}
+
+Deno.test("group: writes and reads pass a commit that waits for the disk, until it is overdue", () => {
+  const { world, leader, disk, endCheckpoint } = withDrainingLeader();
+  const write = (key: string) =>
+    world.write(leader, key, { valueBytes: 15_000 });
+  assertEquals(write("a").outcome, "done");
+  assertEquals([disk.isCommitDue, disk.tryCommit()], [true, false]);
+  const calls = [write("b"), world.read(leader)];
+  world.run();
+  assertEquals(calls.map(({ outcome }) => outcome), ["done", "done"]);
+
+  const { term } = leader.core;
+  const { uncommittedBytes } = disk.rows.commits;
+  const waiting = [write("c"), write("d"), world.read(leader)];
+  world.tick(30);
+  assertEquals(waiting.map(({ outcome }) => outcome), [null, null, null]);
+  assertEquals(disk.rows.commits.uncommittedBytes, uncommittedBytes);
+  endCheckpoint();
+  world.run(); // Without a tick.
+  assertEquals(waiting.map(({ outcome }) => outcome), ["done", "done", "done"]);
+  assertEquals(["a", "b", "c", "d"].map((key) => world.version(key)), [
+    1,
+    1,
+    1,
+    1,
+  ]);
+  assertEquals(world.leader.core.term, term);
+});
+
+Deno.test("group: a commit that has waited for the disk runs as a job, not in the cycle", () => {
+  const { world, leader, disk, endCheckpoint } = withDrainingLeader();
+  world.write(leader, "a");
+  assert(!disk.tryCommit());
+  world.stall(leader);
+  endCheckpoint();
+  world.run();
+  assert(disk.rows.file.isDirty);
+  world.resume(leader);
+  assert(!disk.rows.file.isDirty);
 });
 
 Deno.test("group: a large entry waits until the one before it is committed or closed, while small entries and Raft go on", () => {
