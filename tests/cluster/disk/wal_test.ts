@@ -197,9 +197,11 @@ async function survivesAllCrashes(
   restart: (file: TestFile) => void,
 ): Promise<boolean> {
   using file = new TestFile(`${directory}/file.db`);
-  // The first log begins with one large commit, and only later logs have a short valid beginning.
-  await file.fill();
-  file.copyAll();
+  // The old log begins with a commit of one page, which could pass for the whole log.
+  await file.synced();
+  file.rows.commits.checkpoint();
+  file.rows.save("store", 0);
+  file.rows.commits.commitBlocking();
   await file.fill();
   const count = countOf(file.rows);
   const before = Deno.readFileSync(`${file.path}-wal`);
