@@ -64,7 +64,7 @@ const MIXES: readonly [groups: number, only: Fault[], seeds?: number[]][] = [
 
 for (const [groups, only, seeds = [1]] of MIXES) {
   Deno.test(`sim: ${groups} groups with ${only.join(", ")}`, async () => {
-    const events = [...only, "values from the cache"];
+    const events = [...only, "values from the cache", "checkpoints"];
     await mustReach(events, { ...SHORT, groups, only, seeds });
   });
 }
