@@ -89,9 +89,15 @@ export class Syncs {
   /** Writes entries and the hard state to the journal. The next fsync makes them durable. */
   write(effect: Effect & { type: "persist" }): void {
     const { disk } = this.#options;
-    disk.appendEntries(effect.entries, effect.truncateFrom);
-    if (effect.hardState !== null) disk.saveHardState(effect.hardState);
+    const { hardState } = effect;
     const last = effect.entries.at(-1);
+    // A frame of the journal can end after any entry, and a crash may lose the next frame. So a new
+    // term goes before its entries, and the commit index after them.
+    if (hardState !== null && (last?.term ?? 0) > disk.hardState.term) {
+      disk.saveHardState({ ...hardState, commit: disk.hardState.commit });
+    }
+    disk.appendEntries(effect.entries, effect.truncateFrom);
+    if (hardState !== null) disk.saveHardState(hardState);
     if (last !== undefined) {
       this.#written = { term: last.term, index: last.index };
     } else if (effect.truncateFrom !== null) {
