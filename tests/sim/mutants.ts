@@ -1220,6 +1220,14 @@ export const MUTANTS: readonly Mutant[] = [
       'db.exec("COMMIT"); [...verifySteps(db, path)]; db.exec("BEGIN"); {',
   },
   {
+    name: "version-used-before-saved",
+    test: "tests/cluster/cluster_version_test.ts",
+    what: "a node uses a new cluster version before its directory has it",
+    file: "cluster/cluster_version.ts",
+    find: "this.#observed = version;",
+    replace: "this.#observed = version; this.#adopt(version);",
+  },
+  {
     name: "salt-kept-at-reuse",
     options: "--groups 1 --only crash",
     seed: 13,
