@@ -46,6 +46,8 @@ export interface OutboundOptions {
   readonly position: () => number;
   /** Returns the cluster version that this node knows. */
   readonly clusterVersion: () => number;
+  /** True while this node must not dial. Call {@linkcode Outbound.resume} afterwards. */
+  readonly isSuspended: () => boolean;
   /** The last check of the handshake. Returns a reason to refuse the other node, or null. */
   readonly admit: (hello: Hello) => string | null;
   /** Called when messages to the other node were dropped, or may have been lost in flight. */
@@ -237,6 +239,16 @@ export class Outbound {
     this.#dial();
   }
 
+  /** Ends the connection, or the attempt to connect, as if the network had failed. */
+  disconnect(reason: DkvError): void {
+    if (this.#stream !== null) this.#lose(this.#stream, reason);
+  }
+
+  /** Connects again after a suspension. */
+  resume(): void {
+    this.retryNow(this.#reported);
+  }
+
   /** Changes the address. An open connection is kept until it ends. */
   moveTo(address: string): void {
     if (address === this.#address) return;
@@ -321,6 +333,7 @@ export class Outbound {
 
   #dial(): void {
     clearTimeout(this.#timer);
+    if (this.#options.isSuspended()) return;
     const credentials = this.#options.credentials.to(this.#nodeId);
     const mayHaveMoved = this.#reported !== this.#knownReport;
     this.dialed = this.#isReportedNext && mayHaveMoved

@@ -110,6 +110,7 @@ type PulseCall = grpc.ServerUnaryCall<Buffer, Buffer> & Partial<CertifiedCall>;
 type CompleteOptions = PeersOptions & {
   readonly limits: PeerLimits;
   readonly credentials: PeerCredentials;
+  readonly isSuspended: () => boolean;
 };
 
 /** All connections of one node. */
@@ -136,12 +137,15 @@ export class Peers {
   #ticking: ReturnType<typeof setInterval> | undefined;
   #tickedMs = 0;
   #stopped = false;
+  /** Why this node has no connections for now; otherwise null. */
+  #suspension: DkvError | null = null;
 
   constructor(options: PeersOptions) {
     this.#options = {
       ...options,
       limits: { ...PEER_LIMITS, ...options.limits },
       credentials: options.credentials ?? new PeerCredentials(null),
+      isSuspended: () => this.#suspension !== null,
     };
     this.setAddresses(options.addresses);
   }
@@ -277,7 +281,8 @@ export class Peers {
    * the other node has written the last byte.
    *
    * @throws {DkvError} `OVERLOADED` if that node is already receiving one; `SHUTTING_DOWN`;
-   * `UNREACHABLE` if the node has no address; otherwise as {@linkcode SnapshotSender.run}.
+   * `UNREACHABLE` if the node has no address; the reason of a suspension; otherwise as
+   * {@linkcode SnapshotSender.run}.
    */
   async sendSnapshot(nodeId: NodeId, snapshot: SnapshotSource): Promise<void> {
     const outbound = this.outbound.get(nodeId);
@@ -286,6 +291,7 @@ export class Peers {
       throw new DkvError("UNREACHABLE", text);
     }
     if (this.#stopped) throw shuttingDown();
+    if (this.#suspension !== null) throw this.#suspension;
     if (this.#senders.has(nodeId)) {
       const text = `A snapshot is already being sent to ${nodeId}, at most 1`;
       throw new DkvError("OVERLOADED", text);
@@ -331,6 +337,22 @@ export class Peers {
   /** True if the other node can send to this node. */
   isReachedBy(nodeId: NodeId): boolean {
     return callsOf(nodeId, this.#streams).some(({ isOpen }) => isOpen);
+  }
+
+  /**
+   * Ends all streams and transfers, and neither opens nor accepts any until {@linkcode resume}. The
+   * other nodes get `reason` as the error of their calls.
+   */
+  suspend(reason: DkvError): void {
+    this.#suspension = reason;
+    for (const sender of this.#senders.values()) sender.cancel(reason);
+    for (const call of this.#accepted) call.end(reason);
+    for (const outbound of this.outbound.values()) outbound.disconnect(reason);
+  }
+
+  resume(): void {
+    this.#suspension = null;
+    for (const outbound of this.outbound.values()) outbound.resume();
   }
 
   /** Ends all streams and transfers. The caller shuts down the server. */
@@ -401,8 +423,8 @@ export class Peers {
   }
 
   /**
-   * Takes a new incoming stream or snapshot. Ends the call at once if this node is stopping, or if
-   * too many calls are still in their handshake.
+   * Takes a new incoming stream or snapshot. Ends the call at once if this node is stopping or
+   * suspended, or if too many calls are still in their handshake.
    */
   #accept(call: InboundCall, calls: Set<AcceptedCall>): void {
     const options = this.#acceptOptions(call, calls);
@@ -412,6 +434,7 @@ export class Peers {
       : new SnapshotReceiver(call, { ...options, snapshotSink });
     calls.add(accepted);
     if (this.#stopped) return accepted.end(shuttingDown());
+    if (this.#suspension !== null) return accepted.end(this.#suspension);
     const max = this.#options.limits.peerHandshakesMax;
     const count = this.#accepted.filter(({ isOpen }) => !isOpen).length;
     if (count <= max) return;

@@ -105,6 +105,25 @@ check(
 );
 
 check(
+  "peers: a suspended node tells the others why, and neither dials nor accepts until it resumes",
+  async () => {
+    await using nodes = await pair();
+    const { n1, n2 } = nodes;
+    await connected(n1, n2);
+    const links = () => [n1.peers.connected("n2"), n2.peers.connected("n1")];
+    n1.peers.suspend(new DkvError("UNREACHABLE", "a test suspends it"));
+    await until(() => hasLogged(n2, "cannot connect to n1: a test suspends"));
+    assertEquals([...links(), n2.peers.isReachedBy("n1")], [
+      false,
+      false,
+      false,
+    ]);
+    n1.peers.resume();
+    await connected(n1, n2);
+  },
+);
+
+check(
   "peers: the bytes in flight to a peer that never acknowledges are limited",
   async () => {
     using time = new FakeTime();
