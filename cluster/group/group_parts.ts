@@ -153,7 +153,7 @@ export function createParts(
   const applier = new Applier(shared, loader);
   const requests = new Requests(shared);
   const syncs = new Syncs(shared);
-  const leadership = new Leadership(shared);
+  const leadership = new Leadership({ ...shared, syncs });
   const housekeeping = new Housekeeping(shared);
   return {
     ...basics,

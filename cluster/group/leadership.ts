@@ -2,10 +2,11 @@
  * Decides when a leader hands its group to another replica, and when it refuses writes for lack of
  * space.
  *
- * A replica is _unfit_ to lead if its disk is full, filling up or slow, or if its data is wrong.
- * Followers say so in their responses to heartbeats. An unfit leader steps down in favor of a fit
- * follower, and a leader hands over to the replica that the balancer prefers only if that replica
- * is fit. A leader with a full disk also hands over to an unfit follower that can store writes.
+ * A replica is _unfit_ to lead if its disk is full, filling up, slow or stalled, or if its data is
+ * wrong. Followers say so in their responses to heartbeats. An unfit leader steps down in favor of
+ * a fit follower, and a leader hands over to the replica that the balancer prefers only if that
+ * replica is fit. A leader with a full disk also hands over to an unfit follower that can store
+ * writes.
  *
  * A follower that is behind in applying the log (`apply_progress.ts`) is the last choice: it gets
  * the leadership only from a leader that stops, has a full disk or has wrong data. If such a
@@ -21,6 +22,7 @@
  * @module
  */
 
+import type { Settings } from "../../base/config.ts";
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import type { RefusalCode } from "../../proto/generated/peer.ts";
 import type { Input } from "../../replicate/effect.ts";
@@ -33,6 +35,7 @@ import { ApplyProgress, type ApplyProgressOptions } from "./apply_progress.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { StateCheck } from "./state_check.ts";
+import type { Syncs } from "./syncs.ts";
 
 /** The shortest pause between two transfers of leadership. Each transfer holds up writes. */
 const PAUSE_TICKS_MIN = 40;
@@ -50,6 +53,12 @@ const RESIGN_TICKS = 10;
  * follower that can take over. Deletes and renewals of leases wait, too, so the time is short.
  */
 const HOLD_TICKS_MAX = 20;
+/**
+ * In election timeouts: how long a sync of the log takes until a `follower` or a `leader` is unfit,
+ * and for how long the follower `stays` unfit. Followers are unfit earlier and longer, so that no
+ * leader changes if all disks are equally slow.
+ */
+const STALL_TIMEOUTS = { follower: 0.5, leader: 1.5, stays: 4 } as const;
 /**
  * How much one revision may delete: at least `min` as long as deletes are accepted at all, and at
  * most `unknown` if the room of the followers decides.
@@ -74,9 +83,19 @@ const REPORTED_LEVELS = ["noDeleteRoom", "reserveLow", "full"] as const;
 export interface LeadershipOptions {
   readonly core: Pick<
     ReplicaStatus,
-    "id" | "role" | "configuration" | "applied" | "lastIndex" | "progress"
+    | "id"
+    | "role"
+    | "configuration"
+    | "applied"
+    | "commit"
+    | "stableIndex"
+    | "lastIndex"
+    | "progress"
   >;
-  readonly settings: ApplyProgressOptions["settings"];
+  readonly settings:
+    & ApplyProgressOptions["settings"]
+    & Pick<Settings, "electionTicksMin">;
+  readonly syncs: Pick<Syncs, "waitTicks">;
   readonly clock: Pick<GroupClock, "givenTicks">;
   readonly stateCheck: Pick<StateCheck, "isDiverged" | "isOutvoted">;
   readonly store: () => {
@@ -119,6 +138,8 @@ export class Leadership {
   #sinceTick = 0;
   /** The tick at which the role last changed, or at which this leader last had disk space. */
   #spaceTick = 0;
+  /** Until this tick, this replica is an unfit follower, because a sync was overdue. */
+  #stalledUntilTick = 0;
   /** True if the disk was full at this replica's last tick as leader. */
   #wasFull = false;
   /** The last transfer, and the pause before another transfer to the same replica. */
@@ -148,7 +169,24 @@ export class Leadership {
     if (this.#applyProgress.isOvertaken) {
       return "it is behind in applying the log";
     }
+    if (this.#isStalled) return "its disk has stalled";
     return outputs.unfitReason(this.#options.core.role);
+  }
+
+  /** True if a sync of the log is overdue. A leader must also have been overtaken by a majority. */
+  get #isStalled(): boolean {
+    const { core, syncs, settings: { electionTicksMin } } = this.#options;
+    if (core.role !== "leader") return this.#ticks < this.#stalledUntilTick;
+    return syncs.waitTicks >= STALL_TIMEOUTS.leader * electionTicksMin &&
+      core.commit > core.stableIndex;
+  }
+
+  /** On a follower: notes a sync that is overdue. */
+  #checkSyncs(): void {
+    const { syncs, settings: { electionTicksMin } } = this.#options;
+    if (syncs.waitTicks < STALL_TIMEOUTS.follower * electionTicksMin) return;
+    this.#stalledUntilTick = this.#ticks +
+      STALL_TIMEOUTS.stays * electionTicksMin;
   }
 
   /** On the leader: false if a member is behind in applying the log, or hasn't responded yet. */
@@ -270,6 +308,7 @@ export class Leadership {
       return { ...message, reason: isRemoved ? REMOVED : this.#reason };
     }
     if (message.type !== "heartbeatReply") return message;
+    this.#checkSyncs();
     this.#reported = { reply: message, level: this.#reportedLevel };
     const { core: { applied }, outputs, stateCheck } = this.#options;
     const headroomRefusal = this.#hasBulkWork && outputs.headroomRefusal();
@@ -349,7 +388,7 @@ export class Leadership {
     this.#standIns.clear();
   }
 
-  /** Call on each tick of the leader. While writes wait for a transfer, starts it without delay. */
+  /** Call on each tick of the leader. If the disk is full or has stalled, hands over at once. */
   tick(): void {
     this.#applyProgress.tick();
     const isFull = this.#room.is("full");
@@ -358,7 +397,7 @@ export class Leadership {
     if (isFull && !this.#wasFull) this.#forgetCandidates();
     this.#wasFull = isFull;
     if (!isFull) this.#spaceTick = this.#ticks;
-    else if (this.isHandingOver) this.stepDownIfUnfit();
+    if (this.isHandingOver || this.#isStalled) this.stepDownIfUnfit();
   }
 
   /**

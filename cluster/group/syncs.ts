@@ -86,6 +86,12 @@ export class Syncs {
     return this.#options.clock.ticks <= (this.#syncs[0]?.beganTick ?? -1);
   }
 
+  /** For how many ticks the oldest fsync in progress has run; 0 without any. */
+  get waitTicks(): number {
+    const { ticks } = this.#options.clock;
+    return ticks - (this.#syncs[0]?.beganTick ?? ticks);
+  }
+
   /** Writes entries and the hard state to the journal. The next fsync makes them durable. */
   write(effect: Effect & { type: "persist" }): void {
     const { disk } = this.#options;
