@@ -10,6 +10,7 @@ import { rmSync } from "node:fs";
 import { dirname } from "node:path";
 import type { Cancel } from "./clock.ts";
 import { jsonText, NEW_FILE, readJson, writeJson } from "./files.ts";
+import { watchSync } from "./pending_syncs.ts";
 
 /**
  * A callback for the end of a sync. It gets null if the data is durable, or else the error of the
@@ -24,7 +25,8 @@ export function syncLater(path: string, done: OnDurable): void {
 
 async function syncPath(path: string): Promise<void> {
   using file = Deno.openSync(path);
-  await file.sync();
+  const bytes = file.statSync().size;
+  await watchSync(file.sync(), { bytes });
 }
 
 /** What a {@linkcode JsonFile} needs of a disk. The simulator has its own implementation. */

@@ -1,8 +1,8 @@
 /**
  * Notices when the whole process was frozen: by SIGSTOP, with its container, or with its virtual
- * machine. To the main thread, a freeze during an fsync looks just like a hanging disk. So a second
- * thread, the watchdog, counts the time in which it runs. A hanging disk or a busy
- * event loop doesn't stop the watchdog, and a freeze does.
+ * machine. To the main thread, a freeze during an fsync looks just like a slow disk. So a second
+ * thread, the watchdog, counts the time in which it runs. A slow disk or a busy event loop doesn't
+ * stop the watchdog, and a freeze does.
  *
  * A freeze concerns the whole process, so all nodes in a process share one watchdog. The watchdog
  * also tells other nodes that this process is slow rather than frozen: see `pulse.ts`.

@@ -31,8 +31,8 @@ export interface PulseTarget {
 /** The main thread counts as stalled when its tick is overdue by this time. */
 const STALL_MS_MIN = 50;
 /**
- * A stalled process that uses less than this part of a core is waiting, probably for a disk that
- * hangs. Such a node sends no pulses, because other nodes should take over its groups.
+ * A stalled process that uses less than this part of a core is waiting, probably for a read or a
+ * write on a disk that hangs. Such a node sends no pulses, because other nodes should take over.
  */
 const WORKING_CORES_MIN = 0.05;
 /** Pulses go on for this long after a delay, because the messages may still be on their way. */

@@ -12,6 +12,7 @@ import { IndexMemory } from "../store/lsm/memory.ts";
 import { keyIndexBytesMax, type ProcessMemory } from "./node_memory.ts";
 import { isAddress } from "../base/address.ts";
 import { collectGarbage } from "../base/garbage.ts";
+import { type PendingSyncs, PROCESS_SYNCS } from "../base/pending_syncs.ts";
 import { randomHex } from "../base/random.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { TimeZones } from "../base/time_zone.ts";
@@ -33,6 +34,8 @@ export type Network = Omit<Peers, "addTo" | "outbound" | "sendSnapshot">;
 export interface Environment<N extends Network = Network>
   extends ReplicaEnvironment {
   readonly files: ReplicaFiles;
+  /** The syncs that run in the background. */
+  readonly pendingSyncs: PendingSyncs;
   /** The memory of the process. Without it, the node refuses nothing for lack of memory. */
   readonly memory?: ProcessMemory;
   /** Whether the process is permitted to connect to an address. */
@@ -70,6 +73,7 @@ export function processEnvironment(
     clock: scheduler.clock,
     scheduler,
     files,
+    pendingSyncs: PROCESS_SYNCS,
     memory,
     randomHex,
     mayReach,

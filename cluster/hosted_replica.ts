@@ -143,6 +143,7 @@ export type SharedOutputs = Required<
     | "clusterVersion"
     | "timeZones"
     | "diskRoom"
+    | "isDiskHung"
     | "unfitReason"
     | "headroomRefusal"
     | "refusalToRemove"

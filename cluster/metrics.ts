@@ -263,7 +263,7 @@ export class NodeMetrics {
         Number(disk.isFull),
       ],
       dkv_disk_slow: [
-        "Whether syncs are too slow for a leader.",
+        "Whether syncs are too slow for a leader, or hang.",
         Number(disk.isSlow),
       ],
       dkv_log_size_bytes: ["The size of the log entries.", disk.logBytes],

@@ -1,13 +1,21 @@
 /**
- * Notices a disk that is too slow for a leader. A node does nothing else while SQLite commits, so
- * its heartbeats are late, and its followers start elections. A node with a slow disk therefore
- * hands its groups to other leaders.
+ * Notices a disk that is slow, or that hangs. Syncs run in the background, so such a disk doesn't
+ * hold up the node's heartbeats, and the other nodes can't see that anything is wrong.
+ *
+ * - A disk is _slow_ if its journal takes long for several syncs in a row. The node then hands its
+ *   groups to other leaders, if those have better disks.
+ * - A disk _hangs_ while any sync takes far longer than expected. The node then disconnects from
+ *   the other nodes, which go on as if it had died.
+ *
+ * @see docs/decisions.md#a-node-whose-disk-hangs-disconnects
  *
  * @module
  */
 
+import type { Settings } from "../base/config.ts";
 import type { Logger } from "../base/log.ts";
 import type { Histogram } from "../base/metrics.ts";
+import type { DiskWork, PendingSyncs } from "../base/pending_syncs.ts";
 
 /** A sync is slow if it takes this share of the shortest election timeout. */
 const SLOW_SHARE = 0.25;
@@ -21,21 +29,24 @@ const SLOW_TICKS = 4;
  */
 const HAND_OVER_TICKS = 3 * SLOW_TICKS;
 /**
- * If the syncs between two ticks took this many election timeouts, the disk has stalled: the other
- * nodes will have taken this node for dead.
+ * The disk hangs if a sync takes this many election timeouts, plus `EXPECTED_FACTOR` times as long
+ * as expected. Without the second part, all nodes would keep disconnecting if all disks were slow.
  */
-const STALL_ELECTIONS = 4;
+const HANG_TIMEOUTS = 3;
+const EXPECTED_FACTOR = 2;
 /** The disk has recovered after this many ticks without a slow sync. */
 const RECOVERY_TICKS = 600;
 
 export interface SlowDiskOptions {
   /** The durations of the journal's syncs, in seconds. */
   readonly syncs: Histogram;
-  /** The shortest time after which a follower without heartbeats starts an election. */
-  readonly electionTimeoutMs: number;
+  readonly pending: Pick<PendingSyncs, "all" | "expectedMs">;
+  readonly settings: Pick<Settings, "tickMs" | "electionTicksMin">;
   /** The path of the data directory, for the log. */
   readonly directory: string;
   readonly logger: Pick<Logger, "info" | "warn">;
+  /** Called when {@linkcode SlowDisk.isHung} has changed. */
+  readonly onHungChanged: () => void;
 }
 
 export class SlowDisk {
@@ -46,8 +57,15 @@ export class SlowDisk {
   #before = { count: 0, sum: 0 };
   #slowTicks = 0;
   #ticksSinceSlow = 0;
-  /** The duration of the last stall; 0 once the disk has recovered. */
-  #stallMs = 0;
+  #isHung = false;
+  /**
+   * For how long each pending sync has run. It is counted in ticks, which leave out the time in
+   * which the process was frozen or too busy to notice the end of a sync.
+   */
+  readonly #pendingTicks = new WeakMap<DiskWork, number>();
+  /** The duration of the current or last hang; 0 once the disk has recovered. */
+  #hangMs = 0;
+  #ticksSinceHang = 0;
 
   constructor(options: SlowDiskOptions) {
     this.#options = options;
@@ -66,33 +84,61 @@ export class SlowDisk {
     return this.#mustHandOver;
   }
 
+  /** True while the node must stay out of its cluster. */
+  get isHung(): boolean {
+    return this.#isHung;
+  }
+
   /** For `dkv status`; empty if the disk is fine. */
   get warning(): string {
-    if (this.#stallMs > 0) {
-      return `its disk has stalled for ${this.#stallMs} ms`;
-    }
+    if (this.#hangMs > 0) return `its disk has stalled for ${this.#hangMs} ms`;
     return this.#isSlow ? "its disk is slow" : "";
   }
 
   /** Call on each tick of the node. */
   tick(): void {
-    const { syncs, electionTimeoutMs, directory, logger } = this.#options;
+    this.#checkPendingSyncs();
+    this.#checkEndedSyncs();
+  }
+
+  get #electionTimeoutMs(): number {
+    const { tickMs, electionTicksMin } = this.#options.settings;
+    return tickMs * electionTicksMin;
+  }
+
+  #checkPendingSyncs(): void {
+    const { pending, settings, directory, logger } = this.#options;
+    let hangMs = 0;
+    for (const work of pending.all) {
+      const ticks = (this.#pendingTicks.get(work) ?? 0) + 1;
+      this.#pendingTicks.set(work, ticks);
+      const waitMs = ticks * settings.tickMs;
+      const limitMs = HANG_TIMEOUTS * this.#electionTimeoutMs +
+        EXPECTED_FACTOR * pending.expectedMs(work);
+      if (waitMs >= limitMs) hangMs = Math.max(hangMs, waitMs);
+    }
+    const isHung = hangMs > 0;
+    if (isHung) {
+      this.#hangMs = hangMs;
+      this.#ticksSinceHang = 0;
+    } else if (++this.#ticksSinceHang >= RECOVERY_TICKS) this.#hangMs = 0;
+    if (isHung === this.#isHung) return;
+    this.#isHung = isHung;
+    const disk = `the disk of ${directory}`;
+    if (isHung) logger.warn(`${disk} hangs: this node waits until it responds`);
+    else logger.info(`${disk} responds again`, { hangMs: this.#hangMs });
+    this.#options.onHungChanged();
+  }
+
+  #checkEndedSyncs(): void {
+    const { syncs, directory, logger } = this.#options;
     const before = this.#before;
-    if (++this.#ticksSinceSlow >= RECOVERY_TICKS) this.#stallMs = 0;
+    this.#ticksSinceSlow++;
     if (syncs.sum === before.sum) return;
     const now = { count: syncs.cumulative().at(-1)!, sum: syncs.sum };
     this.#before = now;
     const syncMs = 1000 * (now.sum - before.sum) / (now.count - before.count);
-    const blockedMs = Math.round(1000 * (now.sum - before.sum));
-    if (blockedMs >= STALL_ELECTIONS * electionTimeoutMs) {
-      this.#stallMs = blockedMs;
-      this.#ticksSinceSlow = 0;
-      logger.warn(
-        `the disk of ${directory} has stalled, so this node could not respond`,
-        { blockedMs },
-      );
-    }
-    if (syncMs >= SLOW_SHARE * electionTimeoutMs) {
+    if (syncMs >= SLOW_SHARE * this.#electionTimeoutMs) {
       this.#ticksSinceSlow = 0;
       if (++this.#slowTicks >= HAND_OVER_TICKS) this.#mustHandOver = true;
       if (this.#slowTicks < SLOW_TICKS || this.#isSlow) return;

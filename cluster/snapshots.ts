@@ -8,6 +8,7 @@
 import { DkvError, hasClass } from "../base/errors.ts";
 import { NEW_FILE, readPieces, writeAll } from "../base/files.ts";
 import { LIMITS } from "../base/limits.ts";
+import { watchSync } from "../base/pending_syncs.ts";
 import { randomHex } from "../base/random.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
@@ -98,13 +99,13 @@ class ReceivedFile implements IncomingFile {
       this.#unsyncedBytes += bytes.length;
       if (this.#unsyncedBytes < LIMITS.copySyncBytes) return;
       this.#unsyncedBytes = 0;
-      await this.#file.syncData();
+      await watchSync(this.#file.syncData(), { bytes: LIMITS.copySyncBytes });
     }, done);
   }
 
   load(done: Done): void {
     this.#enqueue(async () => {
-      await this.#file.sync();
+      await watchSync(this.#file.sync(), { bytes: this.#unsyncedBytes });
       // Closing any descriptor of a file releases all locks of the process on that file. So the
       // descriptor must be closed before SQLite opens the file.
       this.#file.close();

@@ -56,7 +56,7 @@ export function inOneCluster(
 export const UNREACHABLE = "unreachable";
 /**
  * Describes a node that accepts connections, but doesn't respond. The text names several causes
- * because they look the same from outside: a node that is blocked in a sync does nothing else.
+ * because they look the same from outside: a node that waits for a read does nothing else.
  */
 export const STALLED =
   "stalled (by a hanging disk, or a paused or overloaded process)";

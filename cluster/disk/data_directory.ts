@@ -387,9 +387,7 @@ export class DataDirectory implements ReplicaFiles {
 
   *#loadJournal(): Steps<Journal> {
     const path = this.#pathOf(DEFAULT);
-    const segments = new SegmentFiles(path, {
-      commitsMs: () => 1000 * this.#options.times.commit.sum,
-    });
+    const segments = new SegmentFiles(path);
     const reserveBytes = LIMITS.journalReserveBytes;
     const syncTimes = this.#options.times.sync;
     try {

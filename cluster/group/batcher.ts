@@ -54,7 +54,7 @@ export interface BatcherOptions {
     | "headroomRefusal"
     | "isHandingOver"
   >;
-  readonly outputs: Pick<GroupOutputs, "send" | "log" | "wake">;
+  readonly outputs: Pick<GroupOutputs, "send" | "log" | "wake" | "isDiskHung">;
   /** The cluster version for the next entry. */
   readonly clusterVersion: () => number;
   /** True if the database's quota has no room for another message in a queue. */
@@ -122,9 +122,11 @@ export class Batcher {
   appendProposals(): void {
     const { core, clock, outputs, proposals, syncs } = this.#options;
     // While an fsync runs, let proposals gather: fewer, larger entries cost less. But wait only
-    // until the next tick. If this disk hangs, the followers can commit entries without it.
+    // until the next tick. If this disk stalls, the followers can commit entries without it.
     if (!core.canPropose || syncs.isBrieflyBusy) return;
     if (this.#options.leadership.isHandingOver) return;
+    // Entries would pile up until the disk responds. Waiting proposals have a budget and deadlines.
+    if (outputs.isDiskHung()) return;
     // A waiting proposal may be the retry of a write that is about to get its result.
     if (this.awaitsApply && core.applied < core.commit) return;
     this.#refuseGrowth();

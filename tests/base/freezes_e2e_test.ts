@@ -6,7 +6,7 @@ import { connect } from "../../client/client.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { ROOT } from "../harness/dkv.ts";
 
-/** Longer than the four election timeouts after which a sync counts as a stall of the disk. */
+/** Longer than the three election timeouts after which a sync counts as hung. */
 const FREEZE_MS = 4500;
 
 clusterTest(

@@ -26,9 +26,14 @@ clusterTest(
     const stall = `${cluster.dataDir(other)}/stalled`;
     Deno.writeTextFileSync(stall, "");
     await kv.put("a", "1");
-    await prints("status", `^cannot lose.*${other} is stalled .*disk`);
+    await prints("status", `^cannot lose.*${other} is not ready .*disk hangs`);
     const direct = `--endpoints ${cluster.address(other)}`;
+    await prints(`get a --timeout 2s ${direct}`, /disk.* hangs/);
+    // A read or a write that hangs blocks the process, which then looks frozen.
+    cluster.freeze(other);
+    await prints("status", `^cannot lose.*${other} is stalled .*disk`);
     await prints(`get a --timeout 2s ${direct}`, /stalled .*disk/);
+    cluster.thaw(other);
     Deno.removeSync(stall);
     await prints("status", new RegExp(`^${other}: its disk has stalled`, "m"));
 

@@ -1,6 +1,7 @@
-/** One of three real nodes has a slow disk. */
+/** One of three real nodes has a slow disk, or a disk that hangs. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertMatch } from "@std/assert";
+import { connect } from "../../client/client.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { createKinds } from "../harness/kinds.ts";
 
@@ -52,5 +53,40 @@ clusterTest(
     } finally {
       await Promise.all(clients.map((kv) => kv.close()));
     }
+  },
+);
+
+clusterTest(
+  "slow disk: a leader whose disk hangs says so, its clients go on, and it returns with the disk",
+  { program },
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await kv.put("a", "0");
+    const hung = await cluster.leader();
+    const status = () => cluster.status(hung);
+    const stall = `${cluster.dataDir(hung)}/stalled`;
+    await Deno.writeTextFile(stall, "");
+    let last = 0;
+    const write = async () => {
+      await kv.put("a", `${++last}`);
+      assertEquals((await kv.get("a"))?.text(), `${last}`);
+    };
+    await eventually(`${hung} has left the cluster`, async () => {
+      await write();
+      const { notReady, leader } = await status();
+      return notReady.includes("disk") && leader === "";
+    });
+    await write();
+    assertEquals(await cluster.metric(hung, "dkv_disk_slow"), 1);
+
+    await Deno.remove(stall);
+    const { revision } = await kv.put("a", "last");
+    await eventually(`${hung} is ready, and has caught up`, async () => {
+      const own = await status();
+      return own.notReady === "" && own.header.revision >= revision;
+    });
+    const { diskWarning, clockWarning } = await status();
+    assertMatch(diskWarning, /stalled/);
+    assertEquals(clockWarning, "");
   },
 );

@@ -1,12 +1,12 @@
 /**
- * Runs `dkv` with a slow disk: while its data directory has a file `slow`, every fsync and every
- * commit takes longer. While it has a file `stalled`, they hang, and make that file non-empty.
+ * Runs `dkv` with a slow disk: while its data directory has a file `slow`, each sync takes longer.
+ * While it has a file `stalled`, the syncs hang, and make that file non-empty. The syncs that
+ * SQLite makes itself, as in a checkpoint, aren't affected.
  *
  * @module
  */
 
 import { existsSync } from "node:fs";
-import { StatementSync } from "node:sqlite";
 import { setTimeout as delay } from "node:timers/promises";
 import { main } from "../../cli/main.ts";
 
@@ -26,27 +26,14 @@ function isStalled(): boolean {
   }
 }
 
-function pause(): void {
-  const sleep = () =>
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, DELAY_MS);
-  if (existsSync(`${DIRECTORY}/slow`)) sleep();
-  while (isStalled()) sleep();
+const file = Deno.FsFile.prototype;
+for (const name of ["sync", "syncData"] as const) {
+  const sync = file[name];
+  file[name] = async function (this: Deno.FsFile) {
+    if (existsSync(`${DIRECTORY}/slow`)) await delay(DELAY_MS);
+    while (isStalled()) await delay(DELAY_MS);
+    await sync.call(this);
+  };
 }
-
-const { syncData, syncDataSync } = Deno.FsFile.prototype;
-Deno.FsFile.prototype.syncData = async function () {
-  if (existsSync(`${DIRECTORY}/slow`)) await delay(DELAY_MS);
-  while (isStalled()) await delay(DELAY_MS);
-  await syncData.call(this);
-};
-Deno.FsFile.prototype.syncDataSync = function () {
-  pause();
-  syncDataSync.call(this);
-};
-const { run } = StatementSync.prototype;
-StatementSync.prototype.run = function (...values: unknown[]) {
-  if (/^commit/i.test(this.sourceSQL)) pause();
-  return Reflect.apply(run, this, values);
-};
 
 Deno.exit(await main(Deno.args));

@@ -29,11 +29,15 @@ export class SimCheckpointer implements Checkpointer {
   begin(): void {
     const { cluster, diskRandom, syncMs } = this.#process.machine;
     this.state = "working";
-    this.#cancel = this.#process.after(diskRandom.below(60) + syncMs, () => {
-      cluster.count("checkpoints");
-      this.state = "idle";
-      this.onEnd();
-    });
+    const durationMs = 1 + diskRandom.below(60) + syncMs;
+    this.#cancel = this.#process.afterSync(
+      { kind: "files", durationMs },
+      () => {
+        cluster.count("checkpoints");
+        this.state = "idle";
+        this.onEnd();
+      },
+    );
   }
 
   settle(): void {

@@ -833,7 +833,8 @@ export class WatchClient {
         const isDeleted = replica.catalogue.group(group.id) === null;
         if (error.code === "DATABASE_NOT_FOUND" && isDeleted) return;
         const isAlone = error.code === "NO_LEADER" &&
-          (group.core.leader === null || replica.disk.exhausted ||
+          (replica.machine.host?.peers.isSuspended ||
+            group.core.leader === null || replica.disk.exhausted ||
             group.divergence !== null || group.detours.isInUse);
         must(
           isAlone || error.code === "REVISION_COMPACTED",

@@ -242,6 +242,7 @@ export class Cluster {
     let pausedMs = 0;
     for (const machine of this.machines) {
       machine.writeMsMax = 0;
+      machine.hungSyncs = [];
       machine.space = "enough";
       if (this.dead.includes(machine)) machine.crash("stays dead");
       machine.start();

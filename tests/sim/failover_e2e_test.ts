@@ -1,14 +1,16 @@
 /**
  * The end of a connection or the silence of a node starts an election, but only if the leader is
- * gone. A new group and a single voter don't wait for the election timeout either.
+ * gone, or its disk hangs. A new group and a single voter don't wait for the election timeout
+ * either.
  */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import type { Settings } from "../../base/config.ts";
+import { DkvError } from "../../base/errors.ts";
 import { nodeOfMember } from "../../cluster/peer/identity.ts";
 import { NO_OP } from "../../store/command.ts";
 import { Cluster } from "./cluster.ts";
-import type { Machine } from "./machine.ts";
+import type { Machine, SyncKind } from "./machine.ts";
 import { planOf } from "./plan.ts";
 
 /** A cluster without clients and faults, whose nodes and operator have just started. */
@@ -340,3 +342,122 @@ Deno.test("failover: no replica takes a detour in an election, without a majorit
     expectNoDetour();
   }
 });
+
+/** Proposes a write to `default` on a machine. Its outcome, "ok" or a code, goes to `outcomes`. */
+function startWrite(machine: Machine, outcomes: string[]): void {
+  const { requests } = machine.cluster.main.on(machine).group!;
+  machine.process!.run(() =>
+    requests.proposeOwn(
+      NO_OP,
+      (result) =>
+        outcomes.push(result instanceof DkvError ? result.code : "ok"),
+    )
+  );
+}
+
+/** Writes through each of the machines ten times a second, and returns the outcomes so far. */
+function writeFor(ms: number, machines: readonly Machine[]): string[] {
+  const outcomes: string[] = [];
+  for (; ms > 0; ms -= 100) {
+    for (const machine of machines) startWrite(machine, outcomes);
+    machines[0]!.cluster.runFor(100);
+  }
+  return outcomes;
+}
+
+function ledBy({ cluster, name }: Machine): string[] {
+  return cluster.liveGroups
+    .filter(({ leader }) => (leader?.machine.name ?? name) === name)
+    .map(({ id }) => id);
+}
+
+Deno.test("failover: a leader whose log isn't synced hands over within the longest election timeout", () => {
+  using idle = idleCluster(6, 3, REAL_TIMEOUT);
+  const { cluster } = idle;
+  const victim = cluster.main.leader!.machine;
+  const others = cluster.machines.filter((one) => one !== victim);
+  const { tickMs, electionTicksMin } = cluster.config.settings;
+  victim.hungSyncs = ["frames"];
+  const outcomes = writeFor(2 * tickMs * electionTicksMin, others);
+  assert(!ledBy(victim).includes(cluster.main.id));
+  idle.runFor(500);
+  assertEquals(outcomes, Array(20).fill("ok"));
+});
+
+const HANGS: SyncKind[][] = [["frames", "files"], ["frames"], ["files"]];
+
+for (const kinds of HANGS) {
+  for (const role of ["leader", "follower"]) {
+    Deno.test(`failover: a ${role} stays out of the cluster while its syncs of ${kinds} hang`, () => {
+      using idle = idleCluster(6, 3, REAL_TIMEOUT);
+      const { cluster, cluster: { main, machines } } = idle;
+      const victim = machines.find((one) =>
+        main.on(one).group!.core.role === role
+      )!;
+      const others = machines.filter((one) => one !== victim);
+      const { core } = main.on(victim).group!;
+      victim.hungSyncs = kinds;
+      // A node saves a small file at least every ten seconds.
+      const outcomes = writeFor(
+        kinds.includes("frames") ? 2500 : 12_500,
+        others,
+      );
+      assertEquals(ledBy(victim), []);
+      assertMatch(victim.host!.health.readiness.reason, /disk hangs/);
+      const { lastIndex } = core;
+      const refused = writeFor(100, [victim]);
+      const later = writeFor(20_000, others);
+      idle.runFor(500);
+      assertEquals(refused, ["NO_LEADER"]);
+      assertEquals(new Set([...outcomes, ...later]), new Set(["ok"]));
+      assertEquals(core.lastIndex, lastIndex, "no entries pile up");
+      assertEquals(others.map(({ isReady }) => isReady), [true, true]);
+      assertEquals(others[0]!.host!.figures.failuresTolerated, 0);
+
+      const { term } = main.leader!.group!.core;
+      victim.hungSyncs = [];
+      idle.runFor(5000);
+      assert(victim.isReady);
+      assertEquals(writeThrough(idle, { machine: victim, id: main.id }), "ok");
+      assertEquals(core.term, term, "its return causes no election");
+      assertEquals(victim.host!.statusFacts.clockWarning, "");
+      assertEquals(detourCount(cluster), 0);
+    });
+  }
+}
+
+Deno.test("failover: the writes that wait on a node end when its disk hangs", () => {
+  using idle = idleCluster(6, 3, REAL_TIMEOUT);
+  const victim = idle.cluster.main.leader!.machine;
+  victim.hungSyncs = ["frames"];
+  assertEquals(writeFor(2000, [victim]).length, 20);
+});
+
+Deno.test("failover: on a single node, writes wait for a disk that hangs, outside the log", () => {
+  using started = newCluster(10, 1);
+  started.runFor(3000);
+  const { machines, main } = started.cluster;
+  const { core } = main.leader!.group!;
+  machines[0]!.hungSyncs = ["frames"];
+  const early = writeFor(2000, machines);
+  const { lastIndex } = core;
+  const late = writeFor(1000, machines);
+  assertEquals([core.lastIndex, machines[0]!.isReady], [lastIndex, false]);
+  machines[0]!.hungSyncs = [];
+  started.runFor(500);
+  assertEquals([...early, ...late], Array(30).fill("ok"));
+});
+
+for (const seed of [1, 2, 3, 4]) {
+  Deno.test(`failover: if all syncs take a second, no write fails, and no term begins (seed ${seed})`, () => {
+    using idle = idleCluster(seed, 3, REAL_TIMEOUT);
+    const { cluster, cluster: { machines }, victim } = idle;
+    const before = termsOf(cluster, victim);
+    for (const machine of machines) machine.syncMs = 1000;
+    idle.runFor(seed % 2 === 0 ? 0 : 12_000);
+    const outcomes = writeFor(20_000, machines);
+    idle.runFor(10_000);
+    assertEquals(outcomes, Array(600).fill("ok"));
+    assertEquals(termsOf(cluster, victim), before);
+  });
+}

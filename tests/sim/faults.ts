@@ -15,7 +15,7 @@ import type { ConfigurationChange } from "../../replicate/message.ts";
 import type { Cluster } from "./cluster.ts";
 import { damageJournal, damageRows, withOtherHash } from "./disk.ts";
 import type { SimGroup } from "./group.ts";
-import type { Machine, Process } from "./machine.ts";
+import { type Machine, type Process, SYNC_KINDS } from "./machine.ts";
 import type { Route } from "./network.ts";
 import type { Fault } from "./plan.ts";
 import { Random } from "./random.ts";
@@ -138,6 +138,13 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
     const ms = random.between(1000, 6000);
     cluster.clock.after(ms, () => machine.writeMsMax = 0);
     return machine.writeMsMax = random.pick([10, 50, 200, 1000]);
+  },
+  hungDisk({ cluster, machine, group, random }) {
+    const victim = random.pick([machine, group.leader?.machine ?? machine]);
+    const ms = random.between(500, 10_000);
+    cluster.clock.after(ms, () => victim.hungSyncs = []);
+    victim.hungSyncs = random.sample(SYNC_KINDS, random.between(1, 2));
+    return `${victim.hungSyncs} of ${victim.name}`;
   },
   fullDisk({ cluster, machine, random }) {
     const ms = random.between(1000, 6000);

@@ -13,6 +13,7 @@ import type { Config } from "../../base/config.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { Logger } from "../../base/log.ts";
+import { PendingSyncs } from "../../base/pending_syncs.ts";
 import { checkCause } from "./checks/elections.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { STEP_LIMITS } from "../../store/step_budget.ts";
@@ -37,6 +38,13 @@ import { SimSnapshots } from "./snapshots.ts";
 import { Random } from "./random.ts";
 import { must } from "./violation.ts";
 
+/** The syncs of the journal's frames, and the syncs of all other files and of folders. */
+export const SYNC_KINDS = ["frames", "files"] as const;
+export type SyncKind = typeof SYNC_KINDS[number];
+
+/** How often a sync that hangs looks whether it may end. */
+const HANG_CHECK_MS = 50;
+
 export class Machine {
   readonly cluster: Cluster;
   readonly name: string;
@@ -52,6 +60,8 @@ export class Machine {
   writeMsMax = 0;
   /** Each sync of the journal in the background takes this much longer. */
   syncMs = 0;
+  /** The syncs in the background that don't end for now. */
+  hungSyncs: readonly SyncKind[] = [];
   /** How far the time of day is ahead. */
   wallErrorMs = 0;
   /**
@@ -147,6 +157,7 @@ export class Process implements Clock {
   spentMs = 0;
   /** Makes one of the next writes lose power or fail. */
   writesUntilCrash: { count: number; phase: Phase } | null = null;
+  readonly #pendingSyncs = new PendingSyncs(() => this.nowMs());
   readonly #cluster: Cluster;
   readonly #known: KnownMembers;
   readonly #bootstrap: Bootstrap;
@@ -269,7 +280,8 @@ export class Process implements Clock {
    */
   syncLater(change: () => void, done: OnDurable): Cancel {
     const { diskRandom, syncMs } = this.machine;
-    return this.after(1 + diskRandom.below(30) + syncMs, () => {
+    const durationMs = 1 + diskRandom.below(30) + syncMs;
+    return this.afterSync({ kind: "files", durationMs }, () => {
       try {
         this.mayFail(change);
       } catch (error) {
@@ -280,9 +292,27 @@ export class Process implements Clock {
     });
   }
 
-  /** Draws the duration of a write. */
-  writeMs(): number {
-    const ms = this.machine.random.between(0, this.machine.writeMsMax);
+  /** Calls back when a sync in the background ends: after its duration, unless the disk hangs. */
+  afterSync(
+    { kind, durationMs }: { kind: SyncKind; durationMs: number },
+    callback: () => void,
+  ): Cancel {
+    const unlist = this.#pendingSyncs.begin();
+    const end = () => {
+      if (this.machine.hungSyncs.includes(kind)) {
+        return void this.after(HANG_CHECK_MS, end);
+      }
+      unlist();
+      callback();
+    };
+    if (durationMs === 0) end();
+    else this.after(durationMs, end);
+    return () => callback = () => {};
+  }
+
+  /** Draws the duration of a write, which is at least `msMin`. */
+  writeMs(msMin = 0): number {
+    const ms = msMin + this.machine.random.between(0, this.machine.writeMsMax);
     this.#metrics.diskTimes.sync.observe(ms / 1000);
     return ms;
   }
@@ -384,6 +414,7 @@ export class Process implements Clock {
         eventsKeptMax: random.pick([0, 100]),
       },
       files: this.files,
+      pendingSyncs: this.#pendingSyncs,
       randomHex: (bytes) => random.hex(bytes),
       mayReach: () => true,
       timeZones: () => BUILT_IN_ZONES,

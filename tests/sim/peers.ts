@@ -36,6 +36,7 @@ interface Connection {
 }
 
 export class SimPeers implements Network {
+  isSuspended = false;
   readonly #process: Process;
   readonly #cluster: Cluster;
   readonly #options: PeersOptions;
@@ -107,6 +108,16 @@ export class SimPeers implements Network {
     }
   }
 
+  suspend(): void {
+    this.isSuspended = true;
+    this.reset();
+    this.#cluster.count("disconnects for a hanging disk");
+  }
+
+  resume(): void {
+    this.isSuspended = false;
+  }
+
   /** The other node, if it would respond now. */
   #reach(nodeId: string): SimPeers | undefined {
     const { clock, network } = this.#cluster;
@@ -117,6 +128,7 @@ export class SimPeers implements Network {
   }
 
   #connect(to: SimPeers): void {
+    if (this.isSuspended || to.isSuspended) return;
     const old = to.#inbound.get(this.#name);
     if (old !== undefined) this.#close(old);
     const refusal = to.#refusalOf(this) ?? this.#refusalOf(to);

@@ -34,6 +34,8 @@ const MEAN_MS = {
   clog: 2000,
   unreachable: 1000,
   slowDisk: 5000,
+  /** Some or all syncs of a machine don't end for a while. */
+  hungDisk: 3000,
   fullDisk: 6000,
   damage: 3000,
   /** A file is damaged while its node runs, in a place that no request reads. */
@@ -221,6 +223,7 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   const faults = new Map(kinds.map((fault) => [fault, meanMsOf(fault)]));
   const hasRot = drawRot(seed, { kinds, changes });
   if (hasRot) faults.getOrInsert("rot", MEAN_MS.rot);
+  if (drawsHangs(kinds, changes)) faults.set("hungDisk", MEAN_MS.hungDisk);
   if (zones !== null) faults.getOrInsert("zoneOutage", MEAN_MS.zoneOutage);
   for (const fault of changes.without ?? []) faults.delete(fault);
   const skew = random.pick([0, 0, 50]);
@@ -322,6 +325,11 @@ function isWorkloadDrawn(
   { groups, hasQueues, hasIndexes, hasSplits }: PlanChanges,
 ): boolean {
   return (groups ?? hasQueues ?? hasIndexes ?? hasSplits) === undefined;
+}
+
+/** Disks also hang in the runs whose seed has chosen slow disks. */
+function drawsHangs(kinds: readonly Fault[], { only }: PlanChanges): boolean {
+  return only === undefined && kinds.includes("slowDisk");
 }
 
 /** Turns some plans into runs with queues, with indexes, or with splits. */
@@ -504,9 +512,9 @@ function drawNetwork(random: Random): NetworkPlan {
 
 function drawFaults(random: Random): Fault[] {
   const share = random.pick([100, 200, 300, 500]);
-  // `drawRot` and `drawZones` decide about their faults.
+  const drawnElsewhere: readonly Fault[] = ["rot", "zoneOutage", "hungDisk"];
   const faults = FAULTS.filter((fault) =>
-    fault !== "rot" && fault !== "zoneOutage" && !RECKLESS.includes(fault) &&
+    !drawnElsewhere.includes(fault) && !RECKLESS.includes(fault) &&
     random.chance(fault === "move" ? 500 : share)
   );
   if (random.chance(750)) return faults;

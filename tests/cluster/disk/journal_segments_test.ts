@@ -9,25 +9,14 @@ function block(ms: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
 
-/**
- * Returns the reported duration of a sync that lasts as long as the function `disk`. That function
- * may call `commit`, which blocks the event loop as the commit of a SQLite file does.
- */
-async function reportedMs(
-  disk: (commit: (ms: number) => void) => unknown,
-): Promise<number> {
+/** Returns the reported duration of a sync that lasts as long as the function `disk`. */
+async function reportedMs(disk: () => unknown): Promise<number> {
   await using folder = await tempDir();
-  let commitsMs = 0;
-  const segment = new SegmentFiles(`${folder.path}/a.db`, {
-    commitsMs: () => commitsMs,
-  }).open(1);
+  const segment = new SegmentFiles(`${folder.path}/a.db`).open(1);
   const { syncData } = Deno.FsFile.prototype;
   Deno.FsFile.prototype.syncData = async () => {
     await delay(1);
-    await disk((ms) => {
-      block(ms);
-      commitsMs += ms;
-    });
+    await disk();
   };
   try {
     return await new Promise((resolve) =>
@@ -44,14 +33,6 @@ needs(
   "segments: a sync that is noticed late doesn't look slow",
   async () => {
     assertLess(await reportedMs(() => block(200)), 100);
-  },
-);
-
-needs(
-  ["read", "write"],
-  "segments: a commit that blocks doesn't hide a slow sync",
-  async () => {
-    assertGreater(await reportedMs((commit) => commit(200)), 190);
   },
 );
 

@@ -311,7 +311,10 @@ Deno.test("journal: each group has a list of entries through truncation, crashes
           target.mark = { index: start, frame: journal.frame, voidFrame: 0 };
           log.mark = target.mark;
           journal.release();
-          seen.released = Math.max(seen.released, (segments.list()[0] ?? 1) - 1);
+          seen.released = Math.max(
+            seen.released,
+            (segments.list()[0] ?? 1) - 1,
+          );
           break;
         }
         default:

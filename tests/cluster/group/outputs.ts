@@ -60,6 +60,7 @@ export function testOutputs(
     standbyIndex: () => Infinity,
     refused: () => {},
     diskRoom: () => DiskRoom.AMPLE,
+    isDiskHung: () => false,
     headroomRefusal: () => null,
     unfitReason: () => null,
     refusalToRemove: () => null,
