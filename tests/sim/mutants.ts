@@ -2360,7 +2360,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "stalled-follower-seems-fit",
-    test: "tests/sim/failover_e2e_test.ts",
+    test: "tests/cluster/group/group_test.ts",
     what: "leaders change although all disks are equally slow",
     file: "cluster/group/leadership.ts",
     find: "this.#checkSyncs();",

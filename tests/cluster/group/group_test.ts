@@ -1180,6 +1180,21 @@ Deno.test("group: writes go on while the leader's disk hangs", () => {
   }
 });
 
+Deno.test("group: a stalled leader doesn't hand over to followers whose disks have just stalled, too", () => {
+  const { world, leader } = elected();
+  const { electionTicksMin } = defaultSettings();
+  const [, ...endFollowers] = [leader, ...world.followers]
+    .map(({ member }) => holdSyncs(world.disks.get(member)!));
+  const write = world.write(leader, "a");
+  world.tick(2 * electionTicksMin);
+  for (let tick = 0; tick < 2 * electionTicksMin; tick++) {
+    for (const end of endFollowers) end();
+    world.tick();
+  }
+  assertEquals([write.outcome, leader.core.role], ["done", "leader"]);
+  world.tickUntil(() => leader.core.role !== "leader");
+});
+
 Deno.test("group: a follower whose disk hangs keeps a bounded number of syncs, and catches up", () => {
   const { world, leader, follower } = elected();
   const endSyncs = holdSyncs(world.disks.get(follower.member)!);
