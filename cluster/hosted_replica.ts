@@ -15,6 +15,7 @@ import type { TokenBucket } from "../base/token_bucket.ts";
 import type { Store } from "../store.ts";
 import type { ReplicaFigures } from "./database_metrics.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
+import { runDiskSteps } from "./disk/disk_steps.ts";
 import type {
   ReplicaStorage,
   ReplicaStorageOptions,
@@ -494,7 +495,12 @@ export class HostedReplica {
           links.isConnected(nodeOfMember(member)),
       },
       sendSnapshot: (to) => this.#sendSnapshot(to, { links, logger }),
-      installSnapshot: (meta) => this.incoming.install(meta),
+      installSnapshot: (meta, onInstalled) =>
+        runDiskSteps(this.incoming.install(meta, onInstalled), {
+          scheduler: environment.scheduler,
+          isWanted: () => !this.isHalted,
+          onError: this.fail,
+        }),
       refused: ({ from }, reason) =>
         links.onImpossibleMessage(nodeOfMember(from), reason),
       timed: (request, times) => {

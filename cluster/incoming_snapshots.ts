@@ -17,6 +17,7 @@ import type {
 } from "../replicate/message.ts";
 import type { ReplicaStatus } from "../replicate/status.ts";
 import type { StoreLoader } from "../store/store_loader.ts";
+import type { DiskSteps } from "./disk/disk_steps.ts";
 import { NO_ROOM } from "./disk/free_space.ts";
 import type { Group } from "./group/group.ts";
 import {
@@ -68,7 +69,7 @@ interface Transfer {
   receivedBytes: number;
   file: IncomingFile | null;
   /** In the state "delivered", the group has got the snapshot's message. */
-  state: "receiving" | "loading" | "delivered";
+  state: "receiving" | "loading" | "delivered" | "installing";
   /** The ticks, and the offers of other replicas, since the sender was last heard. */
   silence: { ticks: number; offers: number };
 }
@@ -130,17 +131,21 @@ export class IncomingSnapshots {
     };
   }
 
-  /** Replaces the state on disk with the snapshot that was received for `meta`. */
-  install({ index }: SnapshotMeta): StoreLoader {
+  /**
+   * Returns the work that replaces the state on disk with the snapshot that was received for
+   * `meta`. Its last step calls `onInstalled`.
+   */
+  install(
+    { index }: SnapshotMeta,
+    onInstalled: (loader: StoreLoader) => void,
+  ): DiskSteps {
     const transfer = this.#transfer;
     assert(
       transfer?.state === "delivered" && transfer.index === index,
       `No snapshot arrived for index ${index}`,
     );
-    const loader = transfer.file!.install();
-    this.#transfer = null;
-    this.#answer(transfer, { ...ACCEPTED, commit: index });
-    return loader;
+    transfer.state = "installing";
+    return this.#install(transfer, onInstalled);
   }
 
   /** True while a snapshot is on its way, or awaits its installation. */
@@ -151,7 +156,7 @@ export class IncomingSnapshots {
   /** Removes a file that Raft will never install. */
   tick(): void {
     const transfer = this.#transfer;
-    if (transfer === null) return;
+    if (transfer === null || transfer.state === "installing") return;
     const { group } = this.#options;
     if (transfer.index <= group.core.commit) return this.discard();
     if (transfer.state !== "delivered") {
@@ -219,6 +224,16 @@ export class IncomingSnapshots {
       transfer.state = "delivered";
       this.#options.group.receive(message);
     });
+  }
+
+  *#install(
+    transfer: Transfer,
+    onInstalled: (loader: StoreLoader) => void,
+  ): DiskSteps {
+    const loader = yield* transfer.file!.install();
+    this.#transfer = null;
+    this.#answer(transfer, { ...ACCEPTED, commit: transfer.index });
+    onInstalled(loader);
   }
 
   #fail(transfer: Transfer, { code, message: reason }: DkvError): void {

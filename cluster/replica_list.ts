@@ -15,6 +15,7 @@ import {
 } from "../store/catalogue.ts";
 import type { PlacedReplica } from "../proto/generated/entry.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
+import type { DiskSteps } from "./disk/disk_steps.ts";
 import { corruptError } from "./disk/errors.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
 
@@ -23,12 +24,13 @@ export interface ReplicaListOptions {
   readonly host: MemberId;
   /** The path of the data directory, for messages. */
   readonly directory: string;
-  readonly files: Pick<ReplicaFiles, "loadList" | "saveList">;
+  readonly files: Pick<ReplicaFiles, "loadList" | "createList" | "saveList">;
   /** The replica of `default`, which holds the catalogue. */
   readonly main: { readonly catalogue: CatalogueReader };
-  readonly mainDisk: Pick<ReplicaStorage, "commitBlocking" | "rows">;
+  readonly mainDisk: Pick<ReplicaStorage, "commitDurably">;
 }
 
+/** Change the list only in `Replicas.changes`: of two overlapping writes, one could get lost. */
 export class ReplicaList {
   readonly #options: ReplicaListOptions;
   readonly #created: Map<GroupId, MemberId>;
@@ -68,30 +70,27 @@ export class ReplicaList {
   }
 
   /**
-   * Commits the file of `default`, with the catalogue. Returns false if the disk is full. `default`
-   * must not be in the middle of a log entry.
+   * Commits the file of `default`, with the catalogue. Returns false if the disk is full.
    *
    * Call it before the list changes. If a crash left the catalogue older than the list, this node
    * would open no replica until it has caught up, or would create deleted replicas again.
    */
-  storeCatalogue(): boolean {
-    const { mainDisk } = this.#options;
-    mainDisk.commitBlocking();
-    return !mainDisk.rows.commits.isPostponed;
+  storeCatalogue(): DiskSteps<boolean> {
+    return this.#options.mainDisk.commitDurably();
   }
 
   /** Adds a replica durably. Returns false if the disk is full. */
-  add(id: GroupId, member: MemberId): boolean {
+  *add(id: GroupId, member: MemberId): DiskSteps<boolean> {
     const longer = new Map(this.#created).set(id, member);
-    if (!this.#options.files.saveList(longer)) return false;
+    if (!(yield* this.#options.files.saveList(longer))) return false;
     this.#created.set(id, member);
     return true;
   }
 
-  remove(id: GroupId): void {
+  *remove(id: GroupId): DiskSteps {
     this.#created.delete(id);
     // If this fails, the next start removes the replica again.
-    this.#options.files.saveList(this.#created);
+    yield* this.#options.files.saveList(this.#created);
   }
 
   /**
@@ -105,7 +104,7 @@ export class ReplicaList {
     if (main.catalogue.groupsOf(host).length > 0) {
       throw corruptError(path, "it is missing");
     }
-    if (files.saveList(new Map())) return new Map();
+    if (files.createList()) return new Map();
     throw new DkvError("DISK_FULL", `No space left to create ${path}`);
   }
 }

@@ -26,10 +26,12 @@ import type { Envelope } from "../proto/generated/peer.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import { DefaultGroup } from "./default_group.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
+import { DiskQueue, type DiskSteps } from "./disk/disk_steps.ts";
 import { corruptError, NodeDamageError } from "./disk/errors.ts";
-import type {
-  ReplicaStorage,
-  ReplicaStorageOptions,
+import {
+  beginEmptyLog,
+  type ReplicaStorage,
+  type ReplicaStorageOptions,
 } from "./disk/replica_storage.ts";
 import {
   Dormancy,
@@ -129,6 +131,11 @@ export class Replicas {
   readonly defaultGroup: DefaultGroup;
   /** The replicas that this node should have, and the replicas that it has created. */
   readonly list: ReplicaList;
+  /**
+   * The work that creates and deletes the files of replicas, and changes the list. It runs one
+   * piece at a time, so that what a piece has found in the directory still holds after its waits.
+   */
+  readonly changes: DiskQueue;
   /** Divides the running replicas into awake and dormant replicas. */
   readonly dormancy: Dormancy<HostedReplica>;
   /** Caches {@linkcode watchedIds} until the catalogue or the set of dormant replicas changes. */
@@ -179,6 +186,11 @@ export class Replicas {
       ifEmpty: "uncommitted",
       tuning: FAST,
       logger,
+    });
+    this.changes = new DiskQueue({
+      scheduler: options.scheduler,
+      isWanted: () => this.#state !== "halted",
+      onError: (error) => this.#fail(slot, error),
     });
     try {
       this.#openFile(slot);
@@ -343,7 +355,7 @@ export class Replicas {
     // replayed.
     if (this.list.isAheadOfCatalogue) return;
     this.#isReconciling = true;
-    this.#schedule(this.#reconcile(), this.#slots.get(DEFAULT)!);
+    this.changes.add(this.#reconcile());
   }
 
   #tick(replica: HostedReplica): void {
@@ -591,16 +603,21 @@ export class Replicas {
     });
   }
 
-  #stop(slot: Slot): void {
+  /** Stops a replica. `beforeClose` runs when nothing uses its file any more. */
+  #stop(slot: Slot, beforeClose?: () => void): void {
     const { replica, disk } = slot;
     slot.replica = slot.disk = null;
-    if (replica !== null) {
-      this.dormancy.delete(replica);
-      replica.halt();
-      replica.group.close();
-      this.#observer?.closed(replica.group);
+    try {
+      if (replica !== null) {
+        this.dormancy.delete(replica);
+        replica.halt();
+        replica.group.close();
+        this.#observer?.closed(replica.group);
+      }
+      beforeClose?.();
+    } finally {
+      disk?.abandon();
     }
-    disk?.abandon();
   }
 
   // ---------------------------------------------------------------- damage
@@ -663,17 +680,17 @@ export class Replicas {
   // ---------------------------------------------------------------- following the catalogue
 
   /**
-   * Deletes and opens replicas until they match the catalogue, one replica per step. The catalogue
-   * may change between steps. Both actions need a commit of `default`, which is impossible while
-   * `default` is in the middle of a log entry. A later tick then starts over.
+   * Deletes and opens replicas until they match the catalogue, which may change meanwhile. Both
+   * actions need a commit of `default`, which is impossible while `default` is in the middle of a
+   * log entry. They also give way to a split, for which clients wait. A later tick starts over.
    */
-  *#reconcile(): Generator<void> {
+  *#reconcile(): DiskSteps {
     const { epoch } = this.#catalogue;
-    const mustWait = () => this.main.disk.isInEntry;
+    const mustWait = () => this.main.disk.isInEntry || this.changes.isContended;
     let isComplete = true;
     for (const [id, created] of this.list.created) {
       if (this.list.placed(id)?.id === created) continue;
-      if (mustWait() || !this.#remove(id)) isComplete = false;
+      if (mustWait() || !(yield* this.#remove(id))) isComplete = false;
       yield;
     }
     for (const id of this.#withoutSpace) {
@@ -690,8 +707,9 @@ export class Replicas {
       const isAwaited = !this.list.created.has(id) &&
         this.#options.children.isAwaited(placement);
       if (isAwaited || mustWait()) isComplete = false;
-      else if (this.#open(placement, member)) this.#withoutSpace.delete(id);
-      else if (this.#state !== "halted") this.#awaitSpace(placement);
+      else if (yield* this.#open(placement, member)) {
+        this.#withoutSpace.delete(id);
+      } else if (this.#state !== "halted") this.#awaitSpace(placement);
       yield;
     }
     this.#isReconciling = false;
@@ -716,14 +734,15 @@ export class Replicas {
    * Opens or creates this node's replica of a group. Returns false if the disk is full. The other
    * replicas then serve the group until there is space.
    */
-  #open(placement: GroupPlacement, member: MemberId): boolean {
+  *#open(placement: GroupPlacement, member: MemberId): DiskSteps<boolean> {
     const { id, database, range, shardsMin = 0 } = placement;
     const isNew = !this.list.created.has(id);
     if ((isNew || this.#withoutSpace.has(id)) && !this.#hasSpace) return false;
-    if (isNew && !this.list.storeCatalogue()) return false;
-    // Remove what a crash may have left of an empty file. A file with data stays although it isn't
-    // in the list: the list may be an older copy, and the file then has votes and entries.
-    if (isNew && !this.#files.exists(id)) this.#files.remove(id);
+    if (isNew && !(yield* this.list.storeCatalogue())) return false;
+    // A file with data stays although it isn't in the list: the list may be an older copy, and the
+    // file then has votes and entries.
+    const isMissing = isNew && !this.#files.exists(id);
+    if (isMissing && !(yield* this.#createFile(id))) return false;
     const slot = this.#addSlot({
       id,
       database,
@@ -746,7 +765,7 @@ export class Replicas {
     // between would look like the loss of the file. And it is added before it starts, so that every
     // replica that has voted is in the list.
     const isListed = (slot.disk ?? slot.damage) !== null &&
-      (!isNew || this.list.add(id, member));
+      (!isNew || (yield* this.list.add(id, member)));
     if (!isListed) {
       this.#stop(slot);
       this.#slots.delete(id);
@@ -754,6 +773,22 @@ export class Replicas {
     }
     this.#schedule(this.#start(slot), slot);
     return true;
+  }
+
+  /** Creates the file of an empty replica. Returns false if the disk is full. */
+  *#createFile(id: GroupId): DiskSteps<boolean> {
+    this.#files.remove(id); // A crash may have left an empty file.
+    using cleanup = new DisposableStack();
+    try {
+      const draft = this.#files.createDraft();
+      cleanup.defer(() => draft.discard());
+      yield* beginEmptyLog(draft, this.#files.journal);
+      yield* draft.adopt(id);
+      return true;
+    } catch (error) {
+      if (hasCode(error, "DISK_FULL")) return false;
+      throw error;
+    }
   }
 
   /**
@@ -769,9 +804,10 @@ export class Replicas {
    * Deletes a replica that is no longer a member of its group. Returns false if the disk is too
    * full to commit the catalogue. The replica then stays in the list until a later attempt.
    */
-  #remove(id: GroupId): boolean {
-    const isStored = this.list.storeCatalogue();
+  *#remove(id: GroupId): DiskSteps<boolean> {
+    const isStored = yield* this.list.storeCatalogue();
     const slot = this.#slots.get(id);
+    if (slot?.disk) yield* slot.disk.freeze();
     this.#slots.delete(id);
     if (slot?.replica && !this.#catalogue.database(slot.spec.database)) {
       // Stopping the replica would end its watches with an error that tells their clients to try
@@ -780,20 +816,22 @@ export class Replicas {
       const error = new DkvError("DATABASE_NOT_FOUND", text);
       slot.replica.group.watchers.cancelAll(error);
     }
-    if (slot !== undefined) this.#stop(slot);
     if (slot?.damage && this.#catalogue.group(id) !== null) {
       this.#files.setAside(id);
       slot.spec.logger.info(
         `the group has a majority without the damaged replica, and no longer needs ${id}.db.damaged`,
       );
     }
-    this.#files.remove(id);
+    // Closing a file that still has its name would copy and sync its write-ahead log.
+    const removeFile = () => this.#files.remove(id);
+    if (slot === undefined) removeFile();
+    else this.#stop(slot, removeFile);
     this.#files.journal.remove(id);
     for (const name of this.#budgets.keys()) {
       if (this.#catalogue.database(name) === null) this.#budgets.delete(name);
     }
     if (!isStored) return false;
-    this.list.remove(id);
+    yield* this.list.remove(id);
     return true;
   }
 }

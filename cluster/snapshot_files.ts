@@ -10,6 +10,7 @@ import type { Cancel } from "../base/clock.ts";
 import type { DkvError } from "../base/errors.ts";
 import type { SnapshotMeta } from "../replicate/message.ts";
 import type { StoreLoader } from "../store/store_loader.ts";
+import type { DiskSteps } from "./disk/disk_steps.ts";
 import type { SnapshotDescription } from "./peer/frame.ts";
 
 /** Gets the error of an operation, or null after a success. */
@@ -42,6 +43,6 @@ export interface IncomingFile {
    */
   load(done: Done): void;
   /** Replaces the replica's state on disk with the loaded file, and returns its loader. */
-  install(): StoreLoader;
+  install(): DiskSteps<StoreLoader>;
   remove(): void;
 }

@@ -9,16 +9,16 @@ import { DkvError, hasClass } from "../base/errors.ts";
 import { NEW_FILE, readPieces, writeAll } from "../base/files.ts";
 import { LIMITS } from "../base/limits.ts";
 import { watchSync } from "../base/pending_syncs.ts";
-import { randomHex } from "../base/random.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
-import type { IndexMemory } from "../store/lsm/memory.ts";
 import { StoreLoader } from "../store/store_loader.ts";
+import type { DiskSteps } from "./disk/disk_steps.ts";
+import type { Draft } from "./disk/draft.ts";
 import { translateError, translateErrors } from "./disk/errors.ts";
 import type { ObsoleteFiles } from "./disk/obsolete_files.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
-import type { SnapshotWorkers } from "./disk/snapshots.ts";
-import { metaOf, openBriefly, type SqliteRows } from "./disk/sqlite.ts";
+import { incomingPath, type SnapshotWorkers } from "./disk/snapshots.ts";
+import { metaOf, type SqliteRows } from "./disk/sqlite.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import type { Peers } from "./peer/peers.ts";
 import { toDkvError } from "./peer/rpc.ts";
@@ -36,9 +36,9 @@ export interface SnapshotsOptions {
   /** The path of the data directory, and the objects that copy, verify and delete its files. */
   readonly files: {
     readonly path: string;
-    readonly indexMemory: IndexMemory;
     readonly workers: SnapshotWorkers;
     readonly obsolete: Pick<ObsoleteFiles, "removeDatabase" | "readersEnded">;
+    openDraft(path: string): Draft;
   };
   readonly scheduler: Scheduler;
   readonly sendSnapshot: Peers["sendSnapshot"];
@@ -82,11 +82,13 @@ class ReceivedFile implements IncomingFile {
   readonly #loader = new StoreLoader();
   /** Settles when all operations so far have ended. After a failure, no further operation runs. */
   #work: Promise<void> = Promise.resolve();
+  /** The open file; null until it is complete. */
+  #draft: Draft | null = null;
   #unsyncedBytes = 0;
   #isRemoved = false;
 
   constructor(meta: SnapshotMeta, options: SnapshotsOptions) {
-    const path = `${options.files.path}/incoming-${randomHex(8)}.db`;
+    const path = incomingPath(options.files.path);
     this.#meta = meta;
     this.#options = options;
     this.#path = path;
@@ -115,15 +117,15 @@ class ReceivedFile implements IncomingFile {
         const text = `The snapshot is unusable: ${error.message}`;
         throw new DkvError("MALFORMED", text);
       });
-      // SQLite finds the write-ahead log by its name. A worker that has opened the replica's old
-      // file could read that file with the log of the new file, and would report damage.
+      // The installation must wait for the workers that read the replica's old file. It is better
+      // to wait now, while the replica still works.
       const { disk, files } = this.#options;
       await files.obsolete.readersEnded(disk.path);
     }, done);
   }
 
-  install(): StoreLoader {
-    this.#options.disk.installSnapshot({ path: this.#path }, this.#meta);
+  *install(): DiskSteps<StoreLoader> {
+    yield* this.#options.disk.installSnapshot(this.#draft!, this.#meta);
     return this.#loader;
   }
 
@@ -131,7 +133,8 @@ class ReceivedFile implements IncomingFile {
     this.#isRemoved = true;
     report(this.#work, () => {
       this.#file[Symbol.dispose](); // It may be closed already.
-      this.#options.files.obsolete.removeDatabase(this.#path);
+      if (this.#draft !== null) this.#draft.discard();
+      else this.#options.files.obsolete.removeDatabase(this.#path);
     });
   }
 
@@ -148,24 +151,19 @@ class ReceivedFile implements IncomingFile {
    */
   async #verifyAndLoad(): Promise<void> {
     if (this.#isRemoved) return;
-    const { bootstrap, files: { workers, indexMemory }, scheduler } =
-      this.#options;
-    const rows = openBriefly({ path: this.#path }, indexMemory);
-    try {
-      const found = nameOf(metaOf(rows, bootstrap));
-      if (found !== nameOf(this.#meta)) {
-        throw new Error(`it contains ${found}, not ${nameOf(this.#meta)}`);
-      }
-      const loading = scheduler.complete(this.#loadStore(rows), {
-        priority: "bulk",
-      });
-      const verifying = workers.verify(this.#path);
-      await Promise.allSettled([loading, verifying]);
-      await verifying;
-      await loading;
-    } finally {
-      rows.abandon();
+    const { bootstrap, files, scheduler } = this.#options;
+    const { rows } = this.#draft = files.openDraft(this.#path);
+    const found = nameOf(metaOf(rows, bootstrap));
+    if (found !== nameOf(this.#meta)) {
+      throw new Error(`it contains ${found}, not ${nameOf(this.#meta)}`);
     }
+    const loading = scheduler.complete(this.#loadStore(rows), {
+      priority: "bulk",
+    });
+    const verifying = files.workers.verify(this.#path);
+    await Promise.allSettled([loading, verifying]);
+    await verifying;
+    await loading;
   }
 
   *#loadStore(rows: SqliteRows): Generator<void, void> {

@@ -31,6 +31,8 @@ export interface SqliteFile {
 
 /** How to open a replica's file. */
 export interface SqliteRowsOptions extends SqliteFile {
+  /** True if the file is never synced, because a restart deletes it: see `draft.ts`. */
+  readonly isDraft?: boolean | undefined;
   /** Space for commits on a full disk. Once it is used up, commits are postponed. */
   readonly reserve?: DiskReserve | undefined;
   /** When SQLite's write-ahead log has this size, it is copied and reused. Default: 2 MiB. */
@@ -49,7 +51,7 @@ export interface SqliteRowsOptions extends SqliteFile {
    * commits make the checkpoints.
    */
   readonly checkpointer?: Checkpointer | undefined;
-  /** Frees the file after its replacement, and its write-ahead log after closing. */
+  /** Frees the write-ahead log after closing. */
   readonly obsolete?: ObsoleteFiles | undefined;
 }
 
@@ -83,7 +85,7 @@ export class Connection {
         onProgress: (error) => this.onWalProgress(error),
       });
       // A killed process may have left its last commit in the cache of the operating system.
-      this.wal.syncBlocking();
+      if (fileBytes(`${this.path}-wal`) > 0) this.wal.syncBlocking();
     });
   }
 

@@ -14,14 +14,14 @@
  */
 
 import { z } from "zod";
+import { JsonFile } from "../../base/background_files.ts";
 import type { Cancel } from "../../base/clock.ts";
 import { assert, type DkvError, hasCode } from "../../base/errors.ts";
 import {
   checked,
-  readJson,
+  isNoSpace,
   syncDirectory,
   unlessFull,
-  writeJson,
 } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Logger } from "../../base/log.ts";
@@ -33,6 +33,8 @@ import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import { StoreLoader } from "../../store/store_loader.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import { CheckpointThread } from "./checkpointer.ts";
+import type { DiskSteps } from "./disk_steps.ts";
+import { type Draft, DraftFile } from "./draft.ts";
 import {
   corruptError,
   NodeDamageError,
@@ -44,7 +46,6 @@ import { Journal } from "./journal.ts";
 import { SegmentFiles } from "./journal_segments.ts";
 import { LargeEntries } from "./large_entries.ts";
 import { ObsoleteFiles } from "./obsolete_files.ts";
-import { CopiedFile, type ReplicaCopy } from "./replica_copy.ts";
 import {
   ReplicaStorage,
   type ReplicaStorageOptions,
@@ -52,7 +53,11 @@ import {
 import { DiskReserve, usingReserve } from "./reserve.ts";
 import { checkFileFormat } from "./schema.ts";
 import { SetAsideFiles } from "./set_aside_files.ts";
-import { removeOldSnapshots, SnapshotWorkers } from "./snapshots.ts";
+import {
+  incomingPath,
+  removeOldSnapshots,
+  SnapshotWorkers,
+} from "./snapshots.ts";
 import { openBriefly, type SqliteRows } from "./sqlite.ts";
 import { cancelWork, newCancelFlag } from "./worker_throttle.ts";
 
@@ -94,11 +99,19 @@ export interface ReplicaFiles {
    * a replica, each with the member id of that replica. Null if there is no list.
    */
   loadList(): Map<GroupId, MemberId> | null;
+  /** Saves an empty list, and blocks until it is durable. Returns false if the disk is full. */
+  createList(): boolean;
   /** Replaces the list of this node's replicas durably. Returns false if the disk is full. */
-  saveList(created: ReadonlyMap<GroupId, MemberId>): boolean;
+  saveList(created: ReadonlyMap<GroupId, MemberId>): DiskSteps<boolean>;
   exists(id: GroupId): boolean;
   /**
-   * Opens the file of a replica, or creates it.
+   * Creates a draft without rows.
+   *
+   * @throws {DkvError} DISK_FULL, DISK_FAILED
+   */
+  createDraft(): Draft;
+  /**
+   * Opens the file of a replica. It creates the file of `default`, and blocks meanwhile.
    *
    * @throws {DkvError} DATA_CORRUPT, DISK_FULL, DISK_FAILED
    */
@@ -119,14 +132,14 @@ export interface ReplicaFiles {
    */
   copy(
     storage: ReplicaStorage,
-    done: (copy: ReplicaCopy | DkvError) => void,
+    done: (copy: Draft | DkvError) => void,
   ): void;
   /**
    * Renames the damaged file of a replica durably, so that an operator can still inspect it. The
    * file must be closed. Afterwards, {@linkcode exists} returns false.
    */
   setAside(id: GroupId): void;
-  /** Deletes a closed file. */
+  /** Deletes a file that is closed, or that is frozen and will be closed right afterwards. */
   remove(id: GroupId): void;
   /** Call when all replicas are closed. It writes nothing. */
   close(): void;
@@ -159,6 +172,7 @@ export class DataDirectory implements ReplicaFiles {
   readonly #options: DataDirectoryOptions;
   readonly #checkpoints: CheckpointThread;
   readonly #setAside: SetAsideFiles;
+  readonly #list: JsonFile;
   /** For the path of each SQLite file, the callback that gets the errors of its checkpoints. */
   readonly #onFailure = new Map<string, OpenOptions["onFailure"]>();
   /**
@@ -180,6 +194,7 @@ export class DataDirectory implements ReplicaFiles {
     this.indexMemory = options.indexMemory ?? new IndexMemory();
     this.#options = options;
     this.#setAside = new SetAsideFiles(path);
+    this.#list = new JsonFile(`${path}/groups.json`);
     for (const { name } of Deno.readDirSync(path)) {
       if (!REPLICA_REGEXP.test(name)) continue;
       const file = `${path}/${name}`;
@@ -238,23 +253,44 @@ export class DataDirectory implements ReplicaFiles {
   }
 
   loadList(): Map<GroupId, MemberId> | null {
-    const json = readJson(this.#listPath);
+    const json = this.#list.read();
     if (json === undefined) return null;
     const list = checked(
-      this.#listPath,
+      this.#list.path,
       json,
       z.record(z.string(), z.string()),
     );
     return new Map(Object.entries(list));
   }
 
-  saveList(created: ReadonlyMap<GroupId, MemberId>): boolean {
-    const list = Object.fromEntries(created);
-    return unlessFull(() => writeJson(this.#listPath, list));
+  createList(): boolean {
+    return unlessFull(() => this.#list.write({}));
+  }
+
+  *saveList(created: ReadonlyMap<GroupId, MemberId>): DiskSteps<boolean> {
+    try {
+      yield (done) => this.#list.writeLater(Object.fromEntries(created), done);
+      return true;
+    } catch (error) {
+      if (isNoSpace(error)) return false;
+      throw error;
+    }
   }
 
   exists(id: GroupId): boolean {
     return fileBytes(this.#pathOf(id)) > 0;
+  }
+
+  createDraft(): Draft {
+    return this.openDraft(incomingPath(this.path));
+  }
+
+  /** Opens the file at `path` as a draft. A restart must delete files with such a name. */
+  openDraft(path: string): Draft {
+    const { obsolete, indexMemory } = this;
+    const { timer } = this.#options;
+    const pathOf = (id: GroupId) => this.#pathOf(id);
+    return new DraftFile(path, { obsolete, indexMemory, timer, pathOf });
   }
 
   open(id: GroupId, options: OpenOptions): ReplicaStorage {
@@ -332,14 +368,16 @@ export class DataDirectory implements ReplicaFiles {
 
   copy(
     { path, configuration }: ReplicaStorage,
-    done: (copy: ReplicaCopy | DkvError) => void,
+    done: (copy: Draft | DkvError) => void,
   ): void {
-    const { workers, obsolete, indexMemory } = this;
-    const pathOf = (id: GroupId) => this.#pathOf(id);
-    const { timer } = this.#options;
-    const directory = { workers, obsolete, indexMemory, timer, pathOf };
-    workers.copy(path, configuration.configuration)
-      .then((copied) => CopiedFile.open(copied.path, directory))
+    this.workers.copy(path, configuration.configuration)
+      .then(async ({ path }) => {
+        await this.workers.verify(path).catch((error) => {
+          this.obsolete.removeDatabase(path);
+          throw error;
+        });
+        return this.openDraft(path);
+      })
       .then(done, (error) => done(translateError(path, error) as DkvError));
   }
 
@@ -360,6 +398,7 @@ export class DataDirectory implements ReplicaFiles {
   }
 
   close(): void {
+    this.#list.cancel();
     this.workers.close();
     this.#checkpoints.end();
     this.#journal?.abandon();
@@ -420,10 +459,6 @@ export class DataDirectory implements ReplicaFiles {
    */
   #usingReserve<T>(open: () => T): T {
     return usingReserve(open, () => this.reserve.release());
-  }
-
-  get #listPath(): string {
-    return `${this.path}/groups.json`;
   }
 
   #pathOf(id: GroupId): string {

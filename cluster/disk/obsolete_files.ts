@@ -18,8 +18,9 @@
 import { rmSync } from "node:fs";
 import { dirname } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import { syncDirectory } from "../../base/files.ts";
 import { LIMITS, MIB } from "../../base/limits.ts";
+import { type DiskSteps, endOf, syncOf } from "./disk_steps.ts";
+import { translateErrors } from "./errors.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 
 /**
@@ -66,24 +67,42 @@ export class ObsoleteFiles {
 
   /** Resolves when the threads that now read a SQLite file, or its write-ahead log, have ended. */
   async readersEnded(path: string): Promise<void> {
-    const readers = [...this.#readers]
-      .filter(([, database]) => path.startsWith(database));
-    await Promise.all(readers.map(([reading]) => reading));
+    await Promise.all(this.#readersOf(path));
   }
 
-  /** Deletes a SQLite file that is closed, with the files that SQLite keeps next to it. */
+  /**
+   * Deletes a SQLite file, with the files that SQLite keeps next to it. If the file is open, close
+   * it right afterwards: SQLite closes a file without a name without copying and syncing its log.
+   */
   removeDatabase(path: string): void {
     for (const suffix of ["", "-wal", "-shm", "-journal"]) {
       this.remove(path + suffix);
     }
   }
 
-  /** Durably puts the file at `source` in the place of the closed SQLite file at `path`. */
-  replaceDatabase(path: string, source: string): void {
-    this.remove(`${path}-wal`);
-    this.remove(`${path}-shm`);
-    this.remove(path, () => Deno.renameSync(source, path));
-    syncDirectory(dirname(path));
+  /**
+   * Durably puts the file at `source` in the place of the SQLite file at `path`, if there is one.
+   * The write-ahead log of that file must be copied completely. The file may be open: it keeps its
+   * contents until after the last step.
+   */
+  *replaceDatabase(path: string, source: string): DiskSteps {
+    // SQLite finds the write-ahead log by its name. A worker that has opened the old file could
+    // read it with the log of the new file, and would report damage.
+    while (this.#readersOf(path).length > 0) {
+      yield endOf(this.readersEnded(path));
+    }
+    const replacing = Promise.withResolvers<void>();
+    this.keepFor(path, replacing.promise);
+    try {
+      translateErrors(path, () => {
+        this.remove(`${path}-wal`);
+        this.remove(`${path}-shm`);
+        this.remove(path, () => Deno.renameSync(source, path));
+      });
+      yield syncOf(dirname(path));
+    } finally {
+      replacing.resolve();
+    }
   }
 
   /**
@@ -101,6 +120,12 @@ export class ObsoleteFiles {
     } finally {
       if (file !== null) void this.#free(file, path);
     }
+  }
+
+  #readersOf(path: string): Promise<unknown>[] {
+    return [...this.#readers]
+      .filter(([, database]) => path.startsWith(database))
+      .map(([reading]) => reading);
   }
 
   /** Frees an open file that was at `path`, unless the file still has a name, and closes it. */

@@ -36,7 +36,12 @@ const STOPPING = {
   message: "The node is stopping",
 } as const;
 
-/** Deletes the snapshots of an earlier process, which must have exited. */
+/** A new name for a snapshot that arrives, or for the draft of an empty replica. */
+export function incomingPath(directory: string): string {
+  return `${directory}/incoming-${randomHex(8)}.db`;
+}
+
+/** Deletes the snapshots and drafts of an earlier process, which must have exited. */
 export function removeOldSnapshots(
   directory: string,
   obsolete: Pick<ObsoleteFiles, "remove">,

@@ -35,7 +35,6 @@ import {
   VersionTable,
 } from "./version_table.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
-import { syncFile } from "../../base/files.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import type {
   CatalogueRow,
@@ -50,9 +49,8 @@ import type {
 } from "../../store/rows.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 import { SqliteMessageRows } from "./message_rows.ts";
-import { ObsoleteFiles } from "./obsolete_files.ts";
 import { readSaved, type SavedName, writeSaved } from "./saved_values.ts";
-import { fileFormatAt, imageOf } from "./schema.ts";
+import { fileFormatAt } from "./schema.ts";
 import { SessionTable } from "./session_table.ts";
 import { scannedOf } from "./version_block.ts";
 import { verifySteps } from "./verify.ts";
@@ -328,23 +326,11 @@ export class SqliteRows implements Rows {
     this.file.run(() => allSteps(verifySteps(this.file.db, this.#path)));
   }
 
-  // ---------------------------------------------------------------- copies
-
-  /** Commits and closes another file, and atomically puts it in the place of this file. */
-  replaceWith(other: SqliteRows): void {
-    other.commits.toSingleFile();
-    const image = this.#path === ":memory:"
-      ? imageOf(other.file.db)
-      : undefined;
-    other.abandon();
+  /** Closes the file, which a draft has replaced (`Draft.adopt`), and opens the new file. */
+  reopen({ image }: SqliteFile): void {
     this.file.run(() => {
-      this.#options.checkpointer?.settle(); // It must not keep the old file open.
-      if (image === undefined) syncFile(other.#path);
       this.file.sql.rollback.run();
       this.file.wal.close(this.file.db);
-      if (image !== undefined) return;
-      const { obsolete = new ObsoleteFiles() } = this.#options;
-      obsolete.replaceDatabase(this.#path, other.#path);
     });
     this.#open(image);
   }
@@ -414,7 +400,7 @@ export class SqliteRows implements Rows {
 export function openBriefly(
   file:
     & SqliteFile
-    & Pick<SqliteRowsOptions, "walBytes" | "timer">,
+    & Pick<SqliteRowsOptions, "walBytes" | "timer" | "isDraft">,
   indexMemory: IndexMemory,
 ): SqliteRows {
   const cacheBytes = LIMITS.groupCacheBytes;

@@ -61,10 +61,13 @@ export interface GroupOutputs {
   /** Brings a snapshot to a member, with the help of `Group.snapshots`. */
   sendSnapshot(to: MemberId): void;
   /**
-   * Replaces the state on disk with the snapshot that was received for `meta`, and returns its
-   * loader.
+   * Begins to replace the state on disk with the snapshot that was received for `meta`. The step in
+   * which the disk changes to the new state calls `onInstalled`, with the loader of that state.
    */
-  installSnapshot(meta: SnapshotMeta): StoreLoader;
+  installSnapshot(
+    meta: SnapshotMeta,
+    onInstalled: (loader: StoreLoader) => void,
+  ): void;
   /**
    * True if this node is connected to the node of a member. If absent, the group never quiesces.
    */

@@ -167,7 +167,7 @@ export function createParts(
     leaderChanges: new LeaderChanges(shared),
     changes: new MembershipChanges({ ...shared, applier, firstId }),
     housekeeping,
-    snapshots: new SnapshotRequests({ ...shared, applier, housekeeping }),
+    snapshots: new SnapshotRequests({ ...shared, housekeeping }),
     lag: new BackgroundLag({ ...shared, rowRemoval: housekeeping.rowRemoval }),
     lookahead: new Lookahead(shared),
     quiescence: new Quiescence({ ...shared, leadership }),

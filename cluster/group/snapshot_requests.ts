@@ -8,13 +8,11 @@ import type { Input } from "../../replicate/effect.ts";
 import type { Index, MemberId } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
-import type { Applier } from "./applier.ts";
 import type { Housekeeping } from "./housekeeping.ts";
 
 export interface SnapshotRequestsOptions {
   readonly core: Pick<ReplicaStatus, "progress">;
-  readonly disk: Pick<ReplicaStorage, "commitBlocking" | "storeState">;
-  readonly applier: Pick<Applier, "betweenEntries">;
+  readonly disk: Pick<ReplicaStorage, "afterCommit" | "storeState">;
   readonly housekeeping: Pick<
     Housekeeping,
     "hasDroppedSplit" | "keepLog" | "askToKeepLog"
@@ -31,16 +29,14 @@ export class SnapshotRequests {
   }
 
   /**
-   * Waits for the end of a paused entry, and commits the rows, since a snapshot is a copy of the
-   * committed rows. Calls `done` with their index, or with null if a split forbids a snapshot.
+   * Waits for a commit of the rows, since a snapshot is a copy of the committed rows. Calls `done`
+   * with their index, or with null if a split forbids a snapshot.
    */
   prepare(done: (index: Index | null) => void): void {
-    const { disk, applier, housekeeping } = this.#options;
-    applier.betweenEntries(() => {
-      if (housekeeping.hasDroppedSplit) return done(null);
-      disk.commitBlocking();
-      done(disk.storeState.appliedIndex);
-    });
+    const { disk, housekeeping } = this.#options;
+    disk.afterCommit(() =>
+      done(housekeeping.hasDroppedSplit ? null : disk.storeState.appliedIndex)
+    );
   }
 
   /** Makes all replicas keep the entries after `index` for a while. Repeat it during a transfer. */

@@ -27,6 +27,7 @@ import type { StoreLoader } from "../../store/store_loader.ts";
 import type { StepLimits } from "../../store/step_budget.ts";
 import type { Handover } from "../../store/rows.ts";
 import type { ReplicaFiles } from "../disk/data_directory.ts";
+import type { DiskQueue, DiskSteps } from "../disk/disk_steps.ts";
 import type { HostedReplica } from "../hosted_replica.ts";
 import type { ReplicaList } from "../replica_list.ts";
 import { Standby } from "./standby.ts";
@@ -36,7 +37,7 @@ const RETRY_TICKS = 40;
 
 /** The replicas of this node. */
 export interface NodeReplicas {
-  readonly main: { readonly disk: { readonly isInEntry: boolean } };
+  readonly changes: Pick<DiskQueue, "add">;
   readonly list: Pick<
     ReplicaList,
     "created" | "placed" | "storeCatalogue" | "add"
@@ -80,6 +81,8 @@ export class ChildFiles {
   readonly #stopped = new Map<HostedReplica, Handover>();
   /** The loaders of the files that were made, until their replicas are opened. */
   readonly #loaders = new Map<GroupId, StoreLoader>();
+  /** The children whose files are being adopted and listed, or wait for their turn to be. */
+  readonly #completing = new Set<GroupId>();
   /** The children whose files this node has given up making, so that their parents can go on. */
   readonly #forgone = new Set<GroupId>();
 
@@ -174,6 +177,7 @@ export class ChildFiles {
   advance(): void {
     const { main, replicas: { list } } = this.#options;
     for (const [child, { parent, standby }] of this.#attempts) {
+      if (this.#completing.has(child)) continue;
       const isWanted = !list.created.has(child) &&
         (main.catalogue.splittingOf(child) !== null ||
           this.#stopped.get(parent)?.group === child);
@@ -221,9 +225,9 @@ export class ChildFiles {
 
   /** Takes the next steps toward the file of a child, and its place in the list of replicas. */
   #makeFile(parent: HostedReplica, { group: child, founders }: Handover): void {
-    const { main, replicas, files } = this.#options;
+    const { main, replicas } = this.#options;
     const founder = this.#ownFounder(child, founders);
-    if (founder === undefined) return;
+    if (founder === undefined || this.#completing.has(child)) return;
     // A parent that waited for space would hold up all reads of its shard through this node. Once
     // the split is finished, a majority has the child, and this node can get a snapshot later.
     const { catalogue } = main;
@@ -233,19 +237,44 @@ export class ChildFiles {
       return void this.#forgone.add(child);
     }
     this.prepare(parent, child);
+    if (!this.#mayAdopt(child) && !this.#mayList(child)) return;
+    this.#completing.add(child);
+    replicas.changes.add(this.#complete(child, founder));
+  }
+
+  /** Makes the standby the file of a child, and adds the child to the list of replicas. */
+  *#complete(child: GroupId, founder: PlacedReplica): DiskSteps {
+    const { replicas: { list }, onProgress } = this.#options;
+    // Before this turn, the node may have created an empty child, or the split may have ended.
+    const isWanted = !list.created.has(child) &&
+      list.placed(child)?.id === founder.id;
+    if (isWanted && this.#mayAdopt(child)) {
+      const loader = yield* this.standbyOf(child)!.adopt();
+      if (loader !== null) {
+        this.#attempts.delete(child);
+        this.#loaders.set(child, loader);
+      }
+    }
+    const isListed = isWanted && this.#mayList(child) &&
+      (yield* list.storeCatalogue()) && (yield* list.add(child, founder.id));
+    this.#completing.delete(child);
+    if (isListed) onProgress();
+  }
+
+  #mayAdopt(child: GroupId): boolean {
     const standby = this.standbyOf(child);
-    if (standby?.isAtSplit) {
-      const loader = standby.adopt();
-      if (loader === null) return;
-      this.#attempts.delete(child);
-      this.#loaders.set(child, loader);
-    } else if (!files.exists(child)) return;
-    // A file that this process hasn't made may be an empty child whose creation a crash has
-    // interrupted. Such a child has a placement, so the node lists it when it opens the file.
-    const isOwn = this.#loaders.has(child);
-    if (!isOwn && main.catalogue.group(child) !== null) return;
-    if (replicas.main.disk.isInEntry || !replicas.list.storeCatalogue()) return;
-    replicas.list.add(child, founder.id);
+    return standby !== undefined && standby.isAtSplit && !standby.isLost &&
+      !this.#options.files.exists(child);
+  }
+
+  /**
+   * A file that this process hasn't made may be an empty child whose creation a crash has
+   * interrupted. Such a child has a placement, so the node lists it when it opens the file.
+   */
+  #mayList(child: GroupId): boolean {
+    const { main, files } = this.#options;
+    return files.exists(child) &&
+      (this.#loaders.has(child) || main.catalogue.group(child) === null);
   }
 
   #discard(child: GroupId): void {

@@ -29,7 +29,8 @@ import { STEP_LIMITS, type StepLimits } from "../../store/step_budget.ts";
 import type { StoreState } from "../../store/rows.ts";
 import { toAppliedEntry } from "../disk/applied_entry.ts";
 import type { ReplicaFiles } from "../disk/data_directory.ts";
-import type { ReplicaCopy } from "../disk/replica_copy.ts";
+import type { DiskSteps } from "../disk/disk_steps.ts";
+import type { Draft } from "../disk/draft.ts";
 import type { HostedReplica } from "../hosted_replica.ts";
 
 /** One step applies entries of about this size together. */
@@ -58,7 +59,7 @@ export class Standby {
   readonly #source: Store;
   readonly #loader = new StoreLoader();
   /** Null until the worker has made the copy, and after the standby has ended. */
-  #copy: ReplicaCopy | null = null;
+  #copy: Draft | null = null;
   /** The store of the copy; null until it is loaded. */
   #store: Store | null = null;
   #index: Index;
@@ -81,9 +82,11 @@ export class Standby {
     logger.info("copying the shard for its split", { child, bytes });
     // The worker copies the rows as of their last commit. That commit needn't be durable: after a
     // crash, the parent gets the same rows from its log.
-    if (!parent.disk.tryCommit()) parent.disk.commitBlocking();
-    if (parent.disk.rows.commits.isPostponed) this.#giveUp(this.#noSpace());
-    else files.copy(parent.disk, (copy) => this.#onCopied(copy));
+    parent.disk.afterCommit((isCommitted) => {
+      if (this.#hasEnded || this.isLost) return;
+      if (!isCommitted) this.#giveUp(this.#noSpace());
+      else files.copy(parent.disk, (copy) => this.#onCopied(copy));
+    });
   }
 
   /** The standby has the entries up to this index. The parent should keep the later entries. */
@@ -148,7 +151,7 @@ export class Standby {
    * Makes the copy the child's file, and ends the standby. Returns the loader of that file, or
    * null after a {@linkcode failure}. The standby must be at the split entry.
    */
-  adopt(): StoreLoader | null {
+  *adopt(): DiskSteps<StoreLoader | null> {
     const { parent, child, files: { journal }, logger } = this.#options;
     assert(this.isAtSplit, `The copy for ${child} is not at its split`);
     const { state, ownership } = this.#store!;
@@ -156,7 +159,7 @@ export class Standby {
     const voters = ownership.shard!.handover!.founders.map(({ id }) => id);
     const copy = this.#copy!;
     const { rows } = copy;
-    this.#try(() => {
+    try {
       rows.migrate(state.clusterVersion);
       rows.save("store", childState(state));
       const configuration = simpleConfiguration(voters);
@@ -167,11 +170,11 @@ export class Standby {
       const { frame } = journal;
       const { wasOutvoted } = parent.disk;
       rows.save("start", { index, term, frame, voidFrame: frame, wasOutvoted });
-      this.#commit(copy);
-      copy.adopt(child);
-      this.#copy = null;
+      yield* copy.adopt(child);
       logger.info("the shard has split", { child, index });
-    });
+    } catch (error) {
+      this.#fail(error);
+    }
     const isAdopted = !this.#hasEnded;
     this.discard();
     return isAdopted ? this.#loader : null;
@@ -184,7 +187,7 @@ export class Standby {
     this.#copy = this.#store = null;
   }
 
-  #onCopied(copy: ReplicaCopy | DkvError): void {
+  #onCopied(copy: Draft | DkvError): void {
     if (copy instanceof Error) {
       if (this.#hasEnded || this.isLost) return;
       if (copy.code !== "DATA_CORRUPT") return this.#giveUp(copy);
@@ -197,7 +200,7 @@ export class Standby {
   }
 
   /** Loads a part of the copy's store. Returns true if there is more. */
-  #load({ rows }: ReplicaCopy): boolean {
+  #load({ rows }: Draft): boolean {
     const loader = this.#loader;
     if (loader.step(rows)) return true;
     const state = rows.saved<StoreState>("store");
@@ -220,7 +223,7 @@ export class Standby {
       for (const entry of disk.entries(this.#index + 1, end, STEP_BYTES)) {
         if (!this.isAtSplit) yield* this.#apply(store, { entry, keysPerStep });
       }
-      if (this.#uncommittedBytes >= COMMIT_BYTES) this.#commit(this.#copy!);
+      if (this.#uncommittedBytes >= COMMIT_BYTES) this.#commit();
       // Under load, the parent is always ahead again after a pause. So don't pause at the end.
       if (this.#index < end - 1) yield;
     }
@@ -251,37 +254,35 @@ export class Standby {
     this.#index = entry.index;
     this.#uncommittedBytes += entryBytes(entry);
     if (largeEntries.has(rows.commits) || rows.commits.isOverdue) {
-      this.#commit(this.#copy!);
+      this.#commit();
     }
   }
 
-  #commit({ rows }: ReplicaCopy): void {
-    rows.commits.commitBlocking();
-    if (rows.commits.isPostponed) throw this.#noSpace();
+  #commit(): void {
+    this.#copy!.commit();
     this.#uncommittedBytes = 0;
   }
 
   /** Runs steps between the node's other work, until the standby has ended or is lost. */
   #schedule(step: Step, priority: Priority): void {
     this.#options.scheduler.schedule(() => {
-      let hasMore = false;
-      if (!this.#hasEnded && !this.isLost) this.#try(() => hasMore = step());
-      return hasMore;
+      try {
+        return !this.#hasEnded && !this.isLost && step();
+      } catch (error) {
+        this.#fail(error);
+        return false;
+      }
     }, { priority });
   }
 
   /**
-   * Runs a function, and ends the standby if it throws. Any error but a full disk also counts as an
-   * error of the parent: a copy has the same damage as its original.
+   * Ends the standby. Any error but a full disk also counts as an error of the parent: a copy has
+   * the same damage as its original.
    */
-  #try(run: () => void): void {
-    try {
-      run();
-    } catch (error) {
-      if (hasCode(error, "DISK_FULL")) return this.#giveUp(error);
-      this.discard();
-      this.#options.parent.fail(error);
-    }
+  #fail(error: unknown): void {
+    if (hasCode(error, "DISK_FULL")) return this.#giveUp(error);
+    this.discard();
+    this.#options.parent.fail(error);
   }
 
   #giveUp(error: DkvError): void {

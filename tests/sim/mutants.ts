@@ -1053,9 +1053,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 4,
     what: "a snapshot replaces the term and vote by the leader's",
     file: "cluster/disk/replica_storage.ts",
-    find: '"hard", { ...this.#hardState, commit: index }',
-    replace:
-      '"hard", { ...this.#hardState, ...incoming.saved("hard"), commit: index }',
+    find: '"hard", hardState ?? EMPTY_HARD_STATE',
+    replace: '"hard", draft.rows.saved("hard") ?? hardState',
   },
   {
     name: "forward-twice",
@@ -1305,6 +1304,22 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "voidFrame: 0 });",
   },
   {
+    name: "vote-lost-in-installation",
+    test: "tests/cluster/disk/replica_storage_test.ts",
+    what: "a replica forgets a vote that it cast while it installed a snapshot",
+    file: "cluster/disk/group_log.ts",
+    find: "this.#lastDropped = undefined;",
+    replace: "this.#lastDropped = undefined; this.#states = [];",
+  },
+  {
+    name: "replaced-file-committed",
+    test: "tests/cluster/disk/replica_storage_test.ts",
+    what: "a replica commits to a file that a snapshot is replacing",
+    file: "cluster/disk/wal.ts",
+    find: 'this.#phase = "frozen";',
+    replace: "",
+  },
+  {
     name: "local-read",
     seed: 19,
     what: "a linearizable read doesn't wait for its read index to be applied",
@@ -1433,7 +1448,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/cluster/replicas_test.ts",
     what: "a node deletes a replica before it has stored the newest catalogue",
     file: "cluster/replicas.ts",
-    find: "const isStored = this.list.storeCatalogue();",
+    find: "const isStored = yield* this.list.storeCatalogue();",
     replace: "const isStored = true;",
   },
   {
@@ -1450,8 +1465,9 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 4 --only move,crashInWrite",
     what: "a node lists a replica before its file exists",
     file: "cluster/replicas.ts",
-    find: "if (isNew && !this.#files.exists(id)) this.#files.remove(id);",
-    replace: "if (isNew) this.list.add(id, member);",
+    find: "const isMissing = isNew &&",
+    replace:
+      "if (isNew) yield* this.list.add(id, member); const isMissing = isNew &&",
   },
   {
     name: "segment-of-others-released",
@@ -1468,8 +1484,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 4 --only move,crashInWrite",
     what: "a new replica continues with the log of a deleted one",
     file: "cluster/disk/replica_storage.ts",
-    find: "this.#start = { ...EMPTY_START, frame, voidFrame: frame };",
-    replace: "this.#start = { ...EMPTY_START, frame };",
+    find: "return { ...EMPTY_START, frame, voidFrame: frame };",
+    replace: "return { ...EMPTY_START, frame };",
   },
   {
     name: "move-to-dead-node",
@@ -1979,7 +1995,7 @@ export const MUTANTS: readonly Mutant[] = [
     file: "cluster/replicas.ts",
     find: "this.#moves = new Moves(this.defaultGroup);",
     replace:
-      "this.#moves = new Moves(this.defaultGroup);\nfor (const { splitting: { split } } of this.#catalogue.splittingDatabases()) {\n  this.list.remove(split.group);\n  this.#files.remove(split.group);\n}",
+      "this.#moves = new Moves(this.defaultGroup);\nfor (const { splitting: { split } } of this.#catalogue.splittingDatabases()) {\n  this.list.remove(split.group).next();\n  this.#files.remove(split.group);\n}",
   },
   {
     name: "stale-name-writes",

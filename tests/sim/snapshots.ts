@@ -64,7 +64,8 @@ export class SimSnapshots implements SnapshotFiles {
   }
 
   create(meta: SnapshotMeta): IncomingFile {
-    const { machine } = this.#process;
+    const { machine, files } = this.#process;
+    const { disk } = this.#owner;
     const pieces: Uint8Array[] = [];
     let failure: DkvError | null = null;
     return {
@@ -83,9 +84,9 @@ export class SimSnapshots implements SnapshotFiles {
         }
         this.#process.after(machine.random.below(100), () => done(failure));
       },
-      install: () => {
-        const image = Buffer.concat(pieces);
-        this.#owner.disk.installSnapshot({ path: ":memory:", image }, meta);
+      *install() {
+        const draft = files!.createDraft(Buffer.concat(pieces));
+        yield* disk.installSnapshot(draft, meta);
         machine.cluster.count("snapshots");
         return new StoreLoader();
       },

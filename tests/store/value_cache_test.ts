@@ -203,16 +203,22 @@ class CachingNode implements Disposable {
   }
 }
 
+function snapshotOn(node: CachingNode) {
+  const rows = append(node.open(), [1, 2], NEW);
+  rows.commits.commitBlocking();
+  return { path: ":memory:", image: committedImage(rows) };
+}
+
 /** Each event returns a file that has the value `NEW` at position 2. */
 const EVENTS: Record<string, (node: CachingNode) => SqliteRows> = {
   "the installation of a snapshot"(node) {
-    node.rows.replaceWith(append(node.open(), [1, 2], NEW));
+    node.rows.reopen(snapshotOn(node));
     return node.rows;
   },
   "a repair, which drops the file and installs a snapshot"(node) {
     node.rows.abandon();
     const empty = node.open();
-    empty.replaceWith(append(node.open(), [1, 2], NEW));
+    empty.reopen(snapshotOn(node));
     return empty;
   },
   "the deletion and the new creation of its database"(node) {

@@ -5,6 +5,7 @@ import { ObsoleteFiles } from "../../../cluster/disk/obsolete_files.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { directoryTest } from "../../harness/needs.ts";
+import { draftAt, finished } from "./drafts.ts";
 
 const STEP_BYTES = LIMITS.freeStepBytes;
 
@@ -111,13 +112,13 @@ directoryTest(
     const path = `${directory}/g1.db`;
     const obsolete = new ObsoleteFiles({ availableBytes: () => 0 });
     const rows = new SqliteRows({ path, obsolete });
-    const incoming = new SqliteRows({ path: `${directory}/incoming.db` });
-    incoming.save("hard", "new");
+    const incoming = draftAt(`${directory}/incoming.db`, path, obsolete);
+    incoming.rows.save("hard", "new");
     // Without pages in the log, closing the file doesn't cut it to the size of its contents.
     rows.commits.checkpoint();
     using file = new Watched(path, 2);
     using log = new Watched(`${path}-wal`, 2);
-    rows.replaceWith(incoming);
+    rows.reopen(await finished(incoming.adopt("g1")));
     assertEquals([file.steps, log.steps], [2, 2]);
     await file.freed();
     await log.freed();

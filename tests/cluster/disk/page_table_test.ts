@@ -72,12 +72,8 @@ Deno.test("page table: after a snapshot, no read gets a cached page of the old f
   const sizesIn = (store: Store) =>
     listPage(store, ALL, LIST).entries.map(({ key }) => key.length);
   sizesIn(old.store);
-  old.disk.rows.replaceWith(
-    new SqliteRows({
-      path: ":memory:",
-      image: committedImage(leader.disk.rows),
-    }),
-  );
+  const image = committedImage(leader.disk.rows);
+  old.disk.rows.reopen({ path: ":memory:", image });
   const store = loadStore(old.disk.rows, leader.store.state, TEST_LIMITS);
   assertEquals(sizesIn(store), sizesIn(leader.store));
 });

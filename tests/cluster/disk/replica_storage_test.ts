@@ -1,7 +1,7 @@
 import { NO_BYTES } from "../../../base/protobuf.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import { backup, DatabaseSync } from "node:sqlite";
-import { assert, assertEquals, assertThrows } from "@std/assert";
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { cpSync, existsSync } from "node:fs";
 
 import { PAGE_BYTES } from "../../../cluster/disk/schema.ts";
@@ -17,6 +17,7 @@ import { directoryTest } from "../../harness/needs.ts";
 import { versionAt, walSynced } from "./sqlite_rows.ts";
 import { TestStorage } from "./storage.ts";
 import { committedImage } from "../../harness/image.ts";
+import { draftAt, finished } from "./drafts.ts";
 
 const BOOTSTRAP = simpleConfiguration(["a", "b", "c"]);
 
@@ -438,17 +439,14 @@ directoryTest(
     follower.appendEntries([batch(1, 1, "diverged")], null);
     follower.saveHardState({ term: 10, vote: "c", commit: 0 });
     follower.commitBlocking();
-    assertThrows(
-      () =>
-        follower.installSnapshot({ path: `${directory}/copy.db` }, {
-          ...meta,
-          index: 3,
-        }),
+    const draft = draftAt(`${directory}/copy.db`, follower.path);
+    await assertRejects(
+      () => finished(follower.installSnapshot(draft, { ...meta, index: 3 })),
       DkvError,
       "but index 3 of term 1 was announced",
     );
-    follower.installSnapshot({ path: `${directory}/copy.db` }, meta);
-    assertEquals(follower.hardState, { term: 10, vote: "c", commit: 2 });
+    await finished(follower.installSnapshot(draft, meta));
+    assertEquals(follower.hardState, { term: 10, vote: "c", commit: 0 });
     assertEquals(
       [follower.firstIndex, follower.lastIndex, follower.term(2)],
       [3, 2, 1],
@@ -463,6 +461,49 @@ directoryTest(
     assertEquals([again.firstIndex, again.lastIndex], [3, 3]);
     assertEquals(again.hardState.vote, "c");
     again.close();
+  },
+);
+
+directoryTest(
+  "ReplicaStorage: a crash at any step of an installation leaves one whole state, and every vote",
+  async (directory) => {
+    filled(`${directory}/leader.db`).close();
+    const meta = verifyCopy(`${directory}/leader.db`);
+    Deno.mkdirSync(`${directory}/live`);
+    const follower = open(`${directory}/live/g.db`);
+    follower.appendEntries([batch(1, 1, "diverged")], null);
+    const crashes: { path: string; term: number }[] = [];
+    let term = 10;
+    const crash = () => {
+      const copy = `${directory}/crash${crashes.length}`;
+      cpSync(`${directory}/live`, copy, { recursive: true });
+      crashes.push({ path: `${copy}/g.db`, term });
+    };
+    const vote = () => {
+      follower.saveHardState({ term: ++term, vote: "c", commit: 0 });
+      follower.sync();
+      follower.releaseJournal();
+      follower.commitBlocking();
+      crash();
+    };
+    vote();
+    const draft = draftAt(`${directory}/leader.db`, follower.path);
+    await finished(follower.installSnapshot(draft, meta), vote);
+    crash();
+    follower.releaseJournal();
+    follower.commitBlocking();
+    crash();
+    follower.close();
+
+    const lastIndexes = crashes.map(({ path, term }) => {
+      const restarted = open(path);
+      const { hardState, lastIndex } = restarted;
+      restarted.rows.verify();
+      restarted.close();
+      assertEquals(hardState, { term, vote: "c", commit: 0 });
+      return lastIndex;
+    });
+    assertEquals([...new Set(lastIndexes)], [1, meta.index]);
   },
 );
 

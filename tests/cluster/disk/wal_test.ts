@@ -416,7 +416,7 @@ directoryTest(
 );
 
 directoryTest(
-  "SqliteRows: waits for the checkpointer before a checkpoint, a replacement and closing",
+  "SqliteRows: waits for the checkpointer before a checkpoint and before closing",
   async (directory) => {
     using file = new TestFile(`${directory}/file.db`);
     const { checkpointer, rows } = file;
@@ -425,16 +425,9 @@ directoryTest(
       while (checkpointer.state === "idle") commitRow(rows, ROW_BYTES);
       return checkpointer.settled;
     };
-    let settled = begin();
+    const settled = begin();
     rows.commits.checkpoint();
     assertEquals(checkpointer.settled, settled + 1);
-
-    using other = new TestFile(`${directory}/other.db`);
-    await other.commit();
-    settled = begin();
-    rows.replaceWith(other.rows);
-    assertEquals(checkpointer.settled, settled + 1);
-    assertEquals(countOf(rows), 1);
 
     begin();
     file.rows.close();

@@ -50,7 +50,7 @@ export function testOutputs(
     clusterVersion: () => CLUSTER_VERSION_MAX,
     timeZones: () => BUILT_IN_ZONES,
     sendSnapshot: () => {},
-    installSnapshot: () => new StoreLoader(),
+    installSnapshot: (_, onInstalled) => onInstalled(new StoreLoader()),
     timed: () => {},
     usersChanged: () => {},
     catalogueChanged: () => {},
