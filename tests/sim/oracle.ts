@@ -3,9 +3,10 @@
  * and its meaning according to `tests/store/model.ts` and `session_model.ts`. All
  * checkers compare with it.
  *
- * The model predicts each revision, except in a _backlog_: from a log entry that pauses the expiry
- * until nothing expired is left. The model then hides the expired keys from all commands, and
- * learns from `reference.ts` when they are deleted.
+ * The model predicts each revision, except in a _backlog_: from a log entry that pauses the expiry,
+ * or that sets the clocks back while an expired key exists, until nothing expired is left. The
+ * model then hides the expired keys from all commands, and learns from `reference.ts` when they are
+ * deleted.
  *
  * @module
  */
@@ -100,7 +101,7 @@ export class Oracle {
 
   /** How often each kind of event has happened. */
   readonly counts = new Map<string, number>();
-  /** True after a log entry that has paused the expiry, until nothing expired is left. */
+  /** True from the log entry that begins a backlog until nothing expired is left. */
   hasBacklog = false;
   /** Without indexes, only a backlog needs the reference store. */
   #referenceStore: Store | undefined;
@@ -187,17 +188,22 @@ export class Oracle {
     model.isExpiryPaused = batch?.isExpiryPaused ?? false;
     if (batch === null) return;
     if (model.isExpiryPaused) this.#count("paused entries");
-    this.hasBacklog ||= model.isExpiryPaused;
-    // If the clocks are set back, no hidden key returns.
+    // If the clocks are set back, no expired key returns. Even without a backlog, there may be one:
+    // the last command can have written a key whose deadline had passed.
+    model.hiddenUntilMs = Math.max(model.hiddenUntilMs, model.wallTimeMs);
     const floorMs = model.hidden.length > 0 ? model.hiddenUntilMs : 0;
     model.tick(batch.timeMs);
     if (batch.wallTimeMs) {
       model.wallTimeMs = batch.wallTimeMs;
       this.onWallTime(batch.wallTimeMs);
     }
-    if (!this.hasBacklog) return;
-    model.hiddenUntilMs = Math.max(model.wallTimeMs, floorMs);
-    if (model.hasBacklog) this.#count("entries with a backlog");
+    this.hasBacklog ||= model.isExpiryPaused || floorMs > model.wallTimeMs;
+    model.hiddenUntilMs = this.hasBacklog
+      ? Math.max(model.wallTimeMs, floorMs)
+      : 0;
+    if (this.hasBacklog && model.hasBacklog) {
+      this.#count("entries with a backlog");
+    }
   }
 
   /** Reports each of these leases that has ended. */

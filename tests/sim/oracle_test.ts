@@ -20,7 +20,7 @@ import { forEachSeed, SEED } from "../harness/seed.ts";
 import { FakeRows } from "../store/fake_rows.ts";
 import { answerOf } from "../store/indexes/index_model.ts";
 import { IndexWorker } from "../store/indexes/index_worker.ts";
-import { delBatch, put } from "../store/requests.ts";
+import { delBatch, put, setUntil } from "../store/requests.ts";
 import { isSameEntry, listAll } from "./checks/states.ts";
 import { anyWrite } from "./denokv_writes.ts";
 import { isSameResult } from "./history.ts";
@@ -57,6 +57,12 @@ class Run {
     );
     this.#apply(requests, isExpiryPaused);
     this.#query();
+  }
+
+  /** Applies an entry with this time of day, on disks that have room. */
+  applyAt(wallTimeMs: number, ...requests: Request[]): void {
+    this.#wallTimeMs = wallTimeMs;
+    this.#apply(requests, false);
   }
 
   #withoutWrite(): Request {
@@ -145,4 +151,18 @@ Deno.test("oracle: after a pause of the expiry, no command sees an expired key o
   for (const what of ["commands in a backlog", "leases ended late"]) {
     assert(counted.has(what), what);
   }
+});
+
+Deno.test("oracle: a key that was written after its deadline stays expired when the clocks are set back", () => {
+  const run = new Run(SEED);
+  const keys = () => [...run.oracle.model.now.keys()];
+  run.applyAt(1000, setUntil("late", 900));
+  assertEquals(keys(), ["denokv/default/late"]);
+  // Until the end of this entry, the second key would count as expired, so its write must wait.
+  run.applyAt(500, setUntil("early", 800));
+  assertEquals(keys(), []);
+  run.applyAt(500, setUntil("early", 800));
+  assertEquals(keys(), ["denokv/default/early"]);
+  run.applyAt(800);
+  assertEquals(keys(), []);
 });

@@ -42,6 +42,7 @@ import {
   list,
   outcome,
   put,
+  setUntil,
   transact,
 } from "./requests.ts";
 import { assertKeyIndex, loadStore } from "../harness/store.ts";
@@ -395,6 +396,20 @@ Deno.test("expiry: after the clocks are set back, no key returns, and no new key
   assertEquals(site.view.get("old/99"), null);
   site.write(expiring("new"));
   assertEquals(allSteps(site.view.count(ALL)), 1);
+});
+
+Deno.test("expiry: a key that was written after its deadline doesn't return when the clocks are set back, even after a restart", () => {
+  const [running, restarted] = [new Site(), new Site()];
+  for (const site of [running, restarted]) {
+    site.nowMs = 1000;
+    site.entry(setUntil("late", 900));
+    assertEquals(site.view.get(`${DENO_KV}late`), null);
+    if (site === restarted) site.reload();
+    site.nowMs = 500;
+    site.entry();
+    assertEquals(site.store.usage.metrics.keys, 0);
+  }
+  assertEquals(restarted.store.state, running.store.state);
 });
 
 Deno.test("expiry: without room, keys are hidden, and nothing is written", () => {

@@ -119,6 +119,17 @@ export function atomic(
   };
 }
 
+/** Sets a key of Deno KV's default database, with a deadline in Unix time. */
+export function setUntil(key: string, expireAtMs: number): Request {
+  const value = { encoding: "bytes", data: bytes("v") } as const;
+  return {
+    type: "atomicWrite",
+    database: "default",
+    checks: [],
+    mutations: [{ type: "set", key, value, expireAtMs }],
+  };
+}
+
 export function transact(...then: Operation[]): TransactRequest {
   return { type: "transact", compares: [], then, else: [] };
 }
