@@ -13,6 +13,8 @@ const NOT_IN_CHECKOUT: readonly string[] = [
   "lib/kv.ts",
   "identity.json",
   "peers.json",
+  "groups.json",
+  "address.json",
   "package.json",
   "app.ts",
   "cities.ts",
