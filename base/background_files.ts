@@ -115,7 +115,7 @@ export class JsonFile {
    * Replaces the contents, and blocks until they are durable. It is for the start and the end of a
    * node, and first does a {@linkcode cancel}.
    */
-  write(value: unknown): void {
+  writeBlocking(value: unknown): void {
     this.cancel();
     this.#disk.writeJson(this.path, value);
   }

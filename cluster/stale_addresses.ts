@@ -128,7 +128,9 @@ export class StaleAddresses {
    * node from starting. Its next start then sees the move again.
    */
   saveStart(): void {
-    if (this.#hasNewAddress) unlessFull(() => this.#file.write(this.#contents));
+    if (this.#hasNewAddress) {
+      unlessFull(() => this.#file.writeBlocking(this.#contents));
+    }
   }
 
   /** Gives up the writes in the background. */

@@ -264,7 +264,7 @@ export class DataDirectory implements ReplicaFiles {
   }
 
   createList(): boolean {
-    return unlessFull(() => this.#list.write({}));
+    return unlessFull(() => this.#list.writeBlocking({}));
   }
 
   *saveList(created: ReadonlyMap<GroupId, MemberId>): DiskSteps<boolean> {

@@ -40,7 +40,7 @@ Deno.test("background files: a write in the background never undoes a later bloc
   assertEquals(file.read(), 1);
   const reports: unknown[] = [];
   file.writeLater(2, (error) => reports.push(error));
-  file.write(3);
+  file.writeBlocking(3);
   // This takes two syncs, and the cancelled write had only one left.
   await written(new JsonFile(`${dir.path}/other.json`), 0);
   assertEquals([file.read(), reports], [3, []]);

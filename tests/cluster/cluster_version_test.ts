@@ -10,7 +10,7 @@ const OLD = NEW - 1;
 function oldNode() {
   const disk = new ManualJsonDisk();
   const file = new JsonFile("version", disk);
-  file.write(OLD);
+  file.writeBlocking(OLD);
   const journal = { format: 0 };
   const version = new ClusterVersion({
     nodeId: "node1",
