@@ -1049,8 +1049,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "snapshot-brings-vote",
-    options: "--groups 1 --only crash,transfer",
-    seed: 4,
+    test: "tests/cluster/disk/replica_storage_test.ts",
     what: "a snapshot replaces the term and vote by the leader's",
     file: "cluster/disk/replica_storage.ts",
     find: '"hard", hardState ?? EMPTY_HARD_STATE',
@@ -1461,7 +1460,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "listed-before-created",
-    seed: 5,
+    seed: 7,
     options: "--groups 4 --only move,crashInWrite",
     what: "a node lists a replica before its file exists",
     file: "cluster/replicas.ts",
@@ -1480,7 +1479,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "records-of-earlier-replica",
-    seed: 23,
+    seed: 32,
     options: "--groups 4 --only move,crashInWrite",
     what: "a new replica continues with the log of a deleted one",
     file: "cluster/disk/replica_storage.ts",

@@ -488,7 +488,10 @@ directoryTest(
     };
     vote();
     const draft = draftAt(`${directory}/leader.db`, follower.path);
-    await finished(follower.installSnapshot(draft, meta), vote);
+    await finished(follower.installSnapshot(draft, meta), () => {
+      vote();
+      assert(follower.rows.file.isDirty, "The replaced file took a commit");
+    });
     crash();
     follower.releaseJournal();
     follower.commitBlocking();
@@ -504,6 +507,22 @@ directoryTest(
       return lastIndex;
     });
     assertEquals([...new Set(lastIndexes)], [1, meta.index]);
+  },
+);
+
+directoryTest(
+  "ReplicaStorage: commitDurably waits for the end of an entry, and then for the commit's sync",
+  async (directory) => {
+    const disk = filled(`${directory}/g.db`);
+    const { file } = disk.rows;
+    disk.releaseJournal();
+    disk.isInEntry = true;
+    const committing = finished(disk.commitDurably());
+    assert(file.isDirty);
+    disk.isInEntry = false;
+    assert(disk.isCommitReady && disk.tryCommit() && file.wal.isSyncing);
+    assertEquals([await committing, file.wal.isSyncing], [true, false]);
+    disk.close();
   },
 );
 
