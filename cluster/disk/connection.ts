@@ -85,7 +85,7 @@ export class Connection {
         onProgress: (error) => this.onWalProgress(error),
       });
       // A killed process may have left its last commit in the cache of the operating system.
-      if (fileBytes(`${this.path}-wal`) > 0) this.wal.syncBlocking();
+      if (!this.wal.isFileEmpty) this.wal.syncBlocking();
     });
   }
 
