@@ -133,6 +133,15 @@ export class CompactionPolicy {
   }
 
   /**
+   * Call if the command for a result of {@linkcode next} has failed, so that it is due again. In an
+   * idle group, no later compaction would make up for it.
+   */
+  onFailed(): void {
+    this.#last = { ...this.#last, revision: 0 };
+    this.#oldest = null;
+  }
+
+  /**
    * The revision that the store had at a log time. 0 if there is nothing to gain: all changes after
    * the revision `done`, which is compacted already, are younger.
    */

@@ -21,11 +21,12 @@ import {
   type Timeline,
 } from "./compaction.ts";
 import type { GroupClock } from "./group_clock.ts";
+import type { GroupOutputs } from "./group_options.ts";
 import type { HistoryHolds } from "./history_holds.ts";
 import type { LogClock } from "./log_clock.ts";
 import type { Proposals } from "./proposals.ts";
 import type { SchedulePlanner } from "./schedule_planner.ts";
-import type { StepSeries } from "./step_series.ts";
+import type { StepSeries, StepSeriesOptions } from "./step_series.ts";
 
 export interface LeaderDutiesOptions {
   /** The id that the cluster gets if it has none yet. */
@@ -68,8 +69,9 @@ export interface LeaderDutiesOptions {
   readonly planner: Pick<SchedulePlanner, "tick" | "isBusy" | "isReviewing">;
   /** The long work that goes through the log in steps: for indexes, timers, and after a split. */
   readonly series: readonly Pick<StepSeries, "tick" | "isDue">[];
-  /** Proposes a command in the name of this node, and logs a failure. */
-  readonly propose: (request: Request) => void;
+  /** Proposes a command in the name of this node. */
+  readonly propose: StepSeriesOptions["propose"];
+  readonly outputs: Pick<GroupOutputs, "log">;
 }
 
 /**
@@ -138,7 +140,7 @@ export class LeaderDuties {
    * drop the same versions.
    */
   compactHistory(): void {
-    const { logClock: { timeMs }, propose } = this.#options;
+    const { timeMs } = this.#options.logClock;
     const store = this.#options.store();
     if (store.restore.isLoading) return;
     const { revision, compactRevision, shard } = store.state;
@@ -150,11 +152,23 @@ export class LeaderDuties {
       heldRevision: this.#heldRevision(),
     });
     if (next === null) return;
-    propose({
-      type: "compact",
-      revision: next,
-      raise: false,
-      isAutomatic: true,
+    this.#propose(
+      { type: "compact", revision: next, raise: false, isAutomatic: true },
+      () => this.#compaction.onFailed(),
+    );
+  }
+
+  /**
+   * Proposes a command, and logs a failure. Calls `onLost` if the command was refused or has timed
+   * out, as it does behind a disk that hangs. This leader must then propose it again.
+   */
+  #propose(request: Request, onLost = () => {}): void {
+    const { outputs, propose } = this.#options;
+    propose(request, (outcome) => {
+      if (outcome instanceof Error) onLost();
+      else if (outcome.type !== "error") return;
+      const reason = outcome.message;
+      outputs.log("warn", `${request.type} failed`, { reason });
     });
   }
 
@@ -196,12 +210,15 @@ export class LeaderDuties {
 
   /** Gives a new cluster its id. A cluster with TLS also begins with authentication enabled. */
   #identifyCluster(): void {
-    const { clusterId, tokenSecret: secret, propose, store } = this.#options;
+    const { clusterId, tokenSecret: secret, store } = this.#options;
     if (this.#hasIdentified || store().state.clusterId !== "") return;
     this.#hasIdentified = true;
-    propose({ type: "identify", clusterId });
+    this.#propose(
+      { type: "identify", clusterId },
+      () => this.#hasIdentified = false,
+    );
     const change = { type: "enableAuth", secret, addRoot: true } as const;
-    if (secret !== "") propose({ type: "changeUsers", change });
+    if (secret !== "") this.#propose({ type: "changeUsers", change });
   }
 
   /**

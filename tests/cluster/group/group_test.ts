@@ -74,6 +74,7 @@ class World {
   readonly lowOnReserve = new Set<MemberId>();
   readonly withoutHeadroom = new Set<MemberId>();
   readonly withoutMemory = new Set<MemberId>();
+  readonly hung = new Set<MemberId>();
   /** Members that do not run. */
   readonly dead = new Set<MemberId>();
   /** Every message that was sent. */
@@ -140,6 +141,7 @@ class World {
           sendSnapshot: (to) => this.snapshots.push({ from: member, to }),
           refused: (_, reason) => this.refusals.push(reason),
           diskRoom: () => this.#roomOf(member),
+          isDiskHung: () => this.hung.has(member),
           unfitReason: () => this.unfit.get(member) ?? null,
           log: (level, text, { cause } = {}) => {
             if (level !== "info" || cause === undefined) return;
@@ -1757,6 +1759,26 @@ Deno.test("group: the history of an idle group ages although all replicas keep r
 });
 
 /** 80 ticks. A hold is renewed every 20 ticks, and lapses after 140. */
+Deno.test("group: an idle leader repeats a compaction that has timed out", () => {
+  const { world, leader } = elected(new World({ historyMs: 4000 }));
+  for (const key of "aaa") world.write(leader, key);
+  world.hung.add(leader.member);
+  world.tick(300);
+  assertEquals(leader.store.compactRevision, 0);
+  world.hung.clear();
+  world.tickUntil(() => leader.store.compactRevision === leader.store.revision);
+});
+
+Deno.test("group: the first leader repeats the id of the cluster if that has timed out", () => {
+  const world = new World();
+  for (const member of MEMBERS) world.hung.add(member);
+  const leader = world.elect();
+  world.tick(150);
+  assertEquals(leader.store.state.clusterId, "");
+  world.hung.clear();
+  world.tickUntil(() => leader.store.state.clusterId === "c");
+});
+
 const HELD_HISTORY = { historyMs: 4000 };
 const HOLD = { id: 7, revision: 3, user: "ann", address: "a" };
 
