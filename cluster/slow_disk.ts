@@ -4,7 +4,9 @@
  *
  * - A disk is _slow_ if its journal takes long for several syncs in a row. The node then hands its
  *   groups to other leaders, if those have better disks.
- * - A disk _hangs_ while any sync takes far longer than expected. The node then disconnects from
+ * - A disk _stalls_ while any sync takes far longer than expected. The node only reports that:
+ *   other disks may stall, too, and the requests can still succeed.
+ * - A disk _hangs_ if the stall outlasts the timeout of requests. The node then disconnects from
  *   the other nodes, which go on as if it had died.
  *
  * @see docs/decisions.md#a-node-whose-disk-hangs-disconnects
@@ -28,11 +30,12 @@ const SLOW_TICKS = 4;
  * replicas together, and by then, the followers have reported that they are no better.
  */
 const HAND_OVER_TICKS = 3 * SLOW_TICKS;
+/** A sync that is late by this many election timeouts is reported as a stall. */
+const STALL_TIMEOUTS = 3;
 /**
- * The disk hangs if a sync takes this many election timeouts, plus `EXPECTED_FACTOR` times as long
- * as expected. Without the second part, all nodes would keep disconnecting if all disks were slow.
+ * A sync is late once it has taken this many times as long as expected. Without this allowance, all
+ * nodes would keep disconnecting if all disks were very slow.
  */
-const HANG_TIMEOUTS = 3;
 const EXPECTED_FACTOR = 2;
 /** The disk has recovered after this many ticks without a slow sync. */
 const RECOVERY_TICKS = 600;
@@ -41,7 +44,10 @@ export interface SlowDiskOptions {
   /** The durations of the journal's syncs, in seconds. */
   readonly syncs: Histogram;
   readonly pending: Pick<PendingSyncs, "all" | "expectedMs">;
-  readonly settings: Pick<Settings, "tickMs" | "electionTicksMin">;
+  readonly settings: Pick<
+    Settings,
+    "tickMs" | "electionTicksMin" | "requestTimeoutMs"
+  >;
   /** The path of the data directory, for the log. */
   readonly directory: string;
   readonly logger: Pick<Logger, "info" | "warn">;
@@ -63,9 +69,9 @@ export class SlowDisk {
    * which the process was frozen or too busy to notice the end of a sync.
    */
   readonly #pendingTicks = new WeakMap<DiskWork, number>();
-  /** The duration of the current or last hang; 0 once the disk has recovered. */
-  #hangMs = 0;
-  #ticksSinceHang = 0;
+  /** The duration of the current or last stall; 0 once the disk has recovered. */
+  #stallMs = 0;
+  #ticksSinceStall = 0;
 
   constructor(options: SlowDiskOptions) {
     this.#options = options;
@@ -91,7 +97,9 @@ export class SlowDisk {
 
   /** For `dkv status`; empty if the disk is fine. */
   get warning(): string {
-    if (this.#hangMs > 0) return `its disk has stalled for ${this.#hangMs} ms`;
+    if (this.#stallMs > 0) {
+      return `its disk has stalled for ${this.#stallMs} ms`;
+    }
     return this.#isSlow ? "its disk is slow" : "";
   }
 
@@ -108,25 +116,26 @@ export class SlowDisk {
 
   #checkPendingSyncs(): void {
     const { pending, settings, directory, logger } = this.#options;
-    let hangMs = 0;
+    let stallMs = 0;
+    let isHung = false;
     for (const work of pending.all) {
       const ticks = (this.#pendingTicks.get(work) ?? 0) + 1;
       this.#pendingTicks.set(work, ticks);
       const waitMs = ticks * settings.tickMs;
-      const limitMs = HANG_TIMEOUTS * this.#electionTimeoutMs +
-        EXPECTED_FACTOR * pending.expectedMs(work);
-      if (waitMs >= limitMs) hangMs = Math.max(hangMs, waitMs);
+      const lateMs = waitMs - EXPECTED_FACTOR * pending.expectedMs(work);
+      if (lateMs < STALL_TIMEOUTS * this.#electionTimeoutMs) continue;
+      stallMs = Math.max(stallMs, waitMs);
+      isHung ||= lateMs >= settings.requestTimeoutMs;
     }
-    const isHung = hangMs > 0;
-    if (isHung) {
-      this.#hangMs = hangMs;
-      this.#ticksSinceHang = 0;
-    } else if (++this.#ticksSinceHang >= RECOVERY_TICKS) this.#hangMs = 0;
+    if (stallMs > 0) {
+      this.#stallMs = stallMs;
+      this.#ticksSinceStall = 0;
+    } else if (++this.#ticksSinceStall >= RECOVERY_TICKS) this.#stallMs = 0;
     if (isHung === this.#isHung) return;
     this.#isHung = isHung;
     const disk = `the disk of ${directory}`;
     if (isHung) logger.warn(`${disk} hangs: this node waits until it responds`);
-    else logger.info(`${disk} responds again`, { hangMs: this.#hangMs });
+    else logger.info(`${disk} responds again`, { hangMs: this.#stallMs });
     this.#options.onHungChanged();
   }
 

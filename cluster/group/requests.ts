@@ -46,7 +46,7 @@ export interface RequestsOptions {
   readonly reads: PendingReads;
   readonly outputs: Pick<
     GroupOutputs,
-    "send" | "wake" | "now" | "timed" | "log"
+    "send" | "wake" | "now" | "timed" | "log" | "isDiskHung"
   >;
   /** Called before each new request. Throws a `DkvError` if the replica takes no requests. */
   readonly admit: () => void;
@@ -235,10 +235,14 @@ export class Requests {
   /**
    * Ends the requests whose deadline has passed. After each `requestTimeoutMs` without a leader, it
    * ends all other requests, too: their clients can then try a node that has a leader.
+   *
+   * The time in which this node's disk hangs doesn't count. All disks may hang together, and no
+   * other node would be better then.
    */
   #expire(hasLeader: boolean): void {
-    const { clock, proposals, reads, settings } = this.#options;
-    this.#leaderlessMs = hasLeader ? 0 : this.#leaderlessMs + settings.tickMs;
+    const { clock, outputs, proposals, reads, settings } = this.#options;
+    if (hasLeader || outputs.isDiskHung()) this.#leaderlessMs = 0;
+    else this.#leaderlessMs += settings.tickMs;
     const endsAll = this.#leaderlessMs > settings.requestTimeoutMs;
     if (endsAll) this.#leaderlessMs = 0;
     proposals.expire(endsAll ? Infinity : clock.ticks);

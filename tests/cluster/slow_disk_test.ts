@@ -16,7 +16,7 @@ function newDisk() {
   const disk: SlowDisk = new SlowDisk({
     syncs,
     pending,
-    settings: { tickMs: TICK_MS, electionTicksMin: 10 },
+    settings: { tickMs: TICK_MS, electionTicksMin: 10, requestTimeoutMs: 5000 },
     directory: "d",
     logger: { info() {}, warn() {} },
     onHungChanged: () => changes.push(disk.isHung),
@@ -61,7 +61,7 @@ Deno.test("slow disk: only slow syncs in a row count, and recovery takes long", 
 
 Deno.test("slow disk: a single stall causes a warning, but the node may still lead", () => {
   const { disk, run, hangsIn } = newDisk();
-  hangsIn(3000);
+  assertEquals(hangsIn(3000), false);
   run(1, 3000);
   assertEquals([disk.warning, disk.isSlow], [
     "its disk has stalled for 3000 ms",
@@ -95,7 +95,7 @@ Deno.test("slow disk: a leader gives up later than a follower declines, and reco
 Deno.test("slow disk: one sync that doesn't end is a hang, although others end", () => {
   const { pending, changes, hangsIn, pass } = newDisk();
   const end = pending.begin();
-  for (let count = 0; count < 100; count++) hangsIn(TICK_MS);
+  for (let count = 0; count < 120; count++) hangsIn(TICK_MS);
   assertEquals(changes, [true]);
   end();
   pass(TICK_MS);
@@ -108,7 +108,7 @@ Deno.test("slow disk: a disk that is always slow hangs at most once", () => {
     return [hangsIn(ms), hangsIn(ms), hangsIn(8 * ms, { syncs: 8 })];
   };
   assertEquals(hangs(1000), [false, false, false]);
-  assertEquals(hangs(4000), [true, false, false]);
+  assertEquals(hangs(6000), [true, false, false]);
 });
 
 Deno.test("slow disk: a large sync gets more time, but neither it nor a hang excuses any wait", () => {

@@ -6,6 +6,7 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import type { Settings } from "../../base/config.ts";
+import { TRUSTED } from "../../store/caller.ts";
 import { DkvError } from "../../base/errors.ts";
 import { nodeOfMember } from "../../cluster/peer/identity.ts";
 import { NO_OP } from "../../store/command.ts";
@@ -399,7 +400,7 @@ for (const kinds of HANGS) {
       victim.hungSyncs = kinds;
       // A node saves a small file at least every ten seconds.
       const outcomes = writeFor(
-        kinds.includes("frames") ? 2500 : 12_500,
+        kinds.includes("frames") ? 6000 : 16_000,
         others,
       );
       assertEquals(ledBy(victim), []);
@@ -426,11 +427,57 @@ for (const kinds of HANGS) {
   }
 }
 
-Deno.test("failover: the writes that wait on a node end when its disk hangs", () => {
+Deno.test("failover: the writes that wait on a node end if its disk hangs for ever", () => {
   using idle = idleCluster(6, 3, REAL_TIMEOUT);
   const victim = idle.cluster.main.leader!.machine;
   victim.hungSyncs = ["frames"];
-  assertEquals(writeFor(2000, [victim]).length, 20);
+  const outcomes = writeFor(2000, [victim]);
+  idle.runFor(2 * idle.cluster.config.settings.requestTimeoutMs);
+  assertEquals(outcomes.length, 20);
+});
+
+/** The nodes whose disks stall, out of the leader and its two followers. */
+const STALLS: Record<string, (machines: Machine[]) => Machine[]> = {
+  "all disks stall": (machines) => machines,
+  "the leader's disk stalls": (machines) => machines.slice(0, 1),
+  "both followers' disks stall": (machines) => machines.slice(1),
+};
+
+for (const [name, choose] of Object.entries(STALLS)) {
+  Deno.test(`failover: no write fails if ${name} for three seconds`, () => {
+    using idle = idleCluster(6, 3, REAL_TIMEOUT);
+    const { main, machines } = idle.cluster;
+    const leader = main.leader!.machine;
+    const followers = machines.filter((one) => one !== leader);
+    const victims = choose([leader, ...followers]);
+    for (const victim of victims) victim.hungSyncs = ["frames", "files"];
+    const outcomes = writeFor(3000, machines);
+    for (const victim of victims) victim.hungSyncs = [];
+    idle.runFor(2000);
+    assertEquals(outcomes, Array(90).fill("ok"));
+  });
+}
+
+Deno.test("failover: a write with a late deadline outlasts a long hang of all disks", () => {
+  using idle = idleCluster(6, 3, REAL_TIMEOUT);
+  const { main, machines } = idle.cluster;
+  const outcomes: string[] = [];
+  for (const machine of machines) {
+    machine.hungSyncs = ["frames", "files"];
+    machine.process!.run(() =>
+      main.on(machine).group!.requests.propose(NO_OP, {
+        caller: TRUSTED,
+        writeId: null,
+        timeoutMs: 60_000,
+        settle: (result) =>
+          outcomes.push(result instanceof DkvError ? result.code : "ok"),
+      })
+    );
+  }
+  idle.runFor(30_000);
+  for (const machine of machines) machine.hungSyncs = [];
+  idle.runFor(5000);
+  assertEquals(outcomes, ["ok", "ok", "ok"]);
 });
 
 Deno.test("failover: on a single node, writes wait for a disk that hangs, outside the log", () => {
@@ -439,13 +486,15 @@ Deno.test("failover: on a single node, writes wait for a disk that hangs, outsid
   const { machines, main } = started.cluster;
   const { core } = main.leader!.group!;
   machines[0]!.hungSyncs = ["frames"];
-  const early = writeFor(2000, machines);
+  writeFor(100, machines); // Its sync hangs, and the write times out.
+  started.runFor(3000);
+  const early = writeFor(2500, machines);
   const { lastIndex } = core;
   const late = writeFor(1000, machines);
   assertEquals([core.lastIndex, machines[0]!.isReady], [lastIndex, false]);
   machines[0]!.hungSyncs = [];
   started.runFor(500);
-  assertEquals([...early, ...late], Array(30).fill("ok"));
+  assertEquals([...early, ...late], Array(35).fill("ok"));
 });
 
 for (const seed of [1, 2, 3, 4]) {

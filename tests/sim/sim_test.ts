@@ -71,7 +71,12 @@ for (const [groups, only, seeds = [1]] of MIXES) {
 
 Deno.test("sim: disks hang while nodes crash", async () => {
   const events = ["crash", "disconnects for a hanging disk"];
-  await mustReach(events, { ...SHORT, groups: 2, only: ["hungDisk", "crash"] });
+  await mustReach(events, {
+    ...SHORT,
+    safetyMs: 20_000,
+    groups: 2,
+    only: ["hungDisk", "crash"],
+  });
 });
 
 Deno.test("sim: the numbers of replicas change between crashes, lost disks and moves", async () => {
