@@ -11,11 +11,11 @@ import { collectGarbage } from "../base/garbage.ts";
 import { counted, formatCount, formatTime } from "../base/text.ts";
 import { Admin } from "../client/admin.ts";
 import type { Client } from "../client/client.ts";
-import { isTransient } from "../client/transport/retry.ts";
+import { isOutage } from "../client/transport/retry.ts";
 import { Archive } from "../cluster/backup/archive.ts";
 import { isBolt } from "../cluster/backup/bbolt.ts";
 import type { Section } from "../cluster/backup/frame.ts";
-import { follow } from "../cluster/backup/follower.ts";
+import { follow, type FollowOptions } from "../cluster/backup/follower.ts";
 import {
   type BackupRequest,
   toBackupMessage,
@@ -135,12 +135,21 @@ export async function followCluster(
   stack.adopt(setInterval(collectGarbage, COLLECT_GARBAGE_MS), clearInterval);
   await follow(directory, {
     retainMs,
-    fetch: (request, signal) => fetchBackup(client, { request, signal }),
-    status: () => client.status(),
-    isTransient,
+    ...followedCluster(client),
     log: (text) => note(`${formatTime(Date.now())} ${text}`),
     signal: stop.abortSignal,
   });
+}
+
+/** How a follower reaches the cluster of a client. */
+export function followedCluster(
+  client: Client,
+): Pick<FollowOptions, "fetch" | "status" | "isOutage"> {
+  return {
+    fetch: (request, signal) => fetchBackup(client, { request, signal }),
+    status: () => client.status(),
+    isOutage,
+  };
 }
 
 /** Checks a backup, and prints its contents. */

@@ -55,8 +55,8 @@ export interface FollowOptions {
    * tell the time, so without this function, the old files stay.
    */
   status?(): Promise<{ clusterId: string; timeMs: number }>;
-  /** True if a later request may succeed after this error. */
-  isTransient(error: DkvError): boolean;
+  /** True if a later request may succeed after this error, as after a timeout. */
+  isOutage(error: DkvError): boolean;
   log(text: string): void;
   /** Stops following, after a last round. */
   readonly signal: AbortSignal;
@@ -159,12 +159,12 @@ async function resume(
 }
 
 async function saveFirstBase(path: string, options: FollowOptions) {
-  const { fetch, signal, isTransient, log } = options;
+  const { fetch, signal, isOutage, log } = options;
   for (let isFirst = true;; isFirst = false) {
     try {
       return await saveBackup(fetch(FULL_BACKUP, signal), { path });
     } catch (error) {
-      if (!(error instanceof DkvError && isTransient(error))) throw error;
+      if (!(error instanceof DkvError && isOutage(error))) throw error;
       if (isFirst) log(`waiting for the cluster: ${error.message}`);
     }
     await delay(PAUSE_MS.min);
@@ -237,7 +237,7 @@ class Follower implements AsyncDisposable {
    * and false if the cluster or a group was unavailable.
    */
   async #appendRound(): Promise<boolean> {
-    const { fetch, isTransient } = this.#options;
+    const { fetch, isOutage } = this.#options;
     const isWritingBase = this.#nextBaseMs === Infinity;
     let saved: Saved;
     try {
@@ -250,7 +250,7 @@ class Follower implements AsyncDisposable {
         await this.#base;
         return await this.#appendRound();
       }
-      if (!(error instanceof DkvError && isTransient(error))) throw error;
+      if (!(error instanceof DkvError && isOutage(error))) throw error;
       this.#report("waiting for the cluster", error.message);
       return false;
     }

@@ -14,11 +14,11 @@
 import { assert, assertEquals } from "@std/assert";
 import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
-import { DkvError, hasCode } from "../../base/errors.ts";
+import { hasCode } from "../../base/errors.ts";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { LowLevel } from "../../client/low_level.ts";
-import { isTransient } from "../../client/transport/retry.ts";
+import { isOutage } from "../../client/transport/retry.ts";
 import { liveKeys, savedKeys } from "../cluster/backup/contents.ts";
 import {
   eventually,
@@ -215,10 +215,7 @@ async function visible(
     return Object.keys(keys).length === 0 ? null : keys;
   } catch (error) {
     if (hasCode(error, "DATABASE_NOT_FOUND")) return null;
-    if (
-      error instanceof DkvError &&
-      (isTransient(error) || error.code === "DEADLINE_EXCEEDED")
-    ) return null;
+    if (isOutage(error)) return null;
     throw error;
   }
 }

@@ -31,7 +31,7 @@ async function followOnce(directory: string, replica?: Replica) {
   await follow(directory, {
     retainMs: Infinity,
     signal: AbortSignal.abort(),
-    isTransient: () => false,
+    isOutage: () => false,
     log: (line) => lines.push(line),
     async *fetch({ round, cursors, clusterId }) {
       const since = cursors.get("default");

@@ -117,7 +117,7 @@ export function followInto(
   const ended = follow(directory, {
     retainMs: 86_400_000,
     fetch: (request, signal) => fetchBackup(client, { request, signal }),
-    isTransient: () => true,
+    isOutage: () => true,
     log,
     signal: stop.signal,
   });

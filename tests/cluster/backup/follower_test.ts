@@ -1,8 +1,10 @@
-/** The follower on a full disk. Its source throws the error of the disk. */
+/** The follower in an outage, and on a full disk. Its source throws the errors of both. */
 
 import { assertEquals, assertRejects } from "@std/assert";
 import { joinBytes } from "../../../base/bytes.ts";
 import { DkvError } from "../../../base/errors.ts";
+import { followedCluster } from "../../../cli/backup.ts";
+import { connect } from "../../../client/client.ts";
 import {
   Archive,
   archiveFiles,
@@ -14,7 +16,7 @@ import { encoded } from "./replica.ts";
 
 const HOUR_MS = 3_600_000;
 const NO_SPACE = new Error("No space left on device (os error 28)");
-const OPTIONS = { retainMs: HOUR_MS, isTransient: () => false, log() {} };
+const OPTIONS = { retainMs: HOUR_MS, isOutage: () => false, log() {} };
 
 /** Writes two bases from two hours ago, and returns the id of their cluster. */
 async function writeOldBases(directory: string): Promise<string> {
@@ -78,3 +80,28 @@ directoryTest(
     assertEquals((await Archive.read(directory)).header!.round, 3);
   },
 );
+
+for (const code of ["DEADLINE_EXCEEDED", "NO_LEADER", "OVERLOADED"] as const) {
+  directoryTest(
+    `backup/follower: outlives ${code}, before and after its first base`,
+    async (directory) => {
+      await using client = await connect("127.0.0.1:1", { lazy: true });
+      const stop = new AbortController();
+      const failedRounds = new Set<number>();
+      await follow(directory, {
+        ...OPTIONS,
+        ...followedCluster(client),
+        signal: stop.signal,
+        async *fetch({ round }) {
+          if (round === 1) stop.abort();
+          if (!failedRounds.has(round)) {
+            failedRounds.add(round);
+            throw new DkvError(code, "The cluster is restarting");
+          }
+          yield* await encoded([], { round, isIncremental: round > 0 });
+        },
+      });
+      assertEquals((await Archive.read(directory)).header!.round, 1);
+    },
+  );
+}

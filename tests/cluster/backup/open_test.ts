@@ -244,7 +244,7 @@ directoryTest(
       await follow(directory, {
         retainMs: HOUR_MS,
         signal: stop.signal,
-        isTransient: () => false,
+        isOutage: () => false,
         log() {},
         async *fetch({ round }) {
           if (round === 2) Date.now = () => now() + 5 * HOUR_MS;
@@ -465,7 +465,7 @@ for (const [name, write] of Object.entries(OLD_ARCHIVES)) {
           follow(directory, {
             retainMs: HOUR_MS,
             signal: AbortSignal.abort(),
-            isTransient: () => false,
+            isOutage: () => false,
             log() {},
             async *fetch() {},
           }),

@@ -12,7 +12,7 @@ import { fetchBackup } from "../../../cli/backup.ts";
 import { ImportSource } from "../../../cli/importer.ts";
 import { type Client, connect } from "../../../client/client.ts";
 import { LowLevel } from "../../../client/low_level.ts";
-import { isTransient } from "../../../client/transport/retry.ts";
+import { isOutage } from "../../../client/transport/retry.ts";
 import { Users } from "../../../client/users.ts";
 import { openDenoKvFile } from "../../../cluster/backup/denokv_file.ts";
 import { follow } from "../../../cluster/backup/follower.ts";
@@ -74,7 +74,7 @@ export async function dkvSamples(directory: string): Promise<Sample[]> {
     await follow(followed, {
       retainMs: DAY_MS,
       fetch: (request) => fetchBackup(kv, { request }),
-      isTransient,
+      isOutage,
       log() {},
       signal: AbortSignal.abort(),
     });
