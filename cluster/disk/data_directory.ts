@@ -37,6 +37,7 @@ import type { DiskSteps } from "./disk_steps.ts";
 import { type Draft, DraftFile } from "./draft.ts";
 import {
   corruptError,
+  inUseError,
   NodeDamageError,
   translateError,
   translateErrors,
@@ -170,6 +171,7 @@ export class DataDirectory implements ReplicaFiles {
   readonly obsolete = new ObsoleteFiles();
   readonly workers = new SnapshotWorkers(this.obsolete);
   readonly #options: DataDirectoryOptions;
+  readonly #lock: Disposable;
   readonly #checkpoints: CheckpointThread;
   readonly #setAside: SetAsideFiles;
   readonly #list: JsonFile;
@@ -190,6 +192,8 @@ export class DataDirectory implements ReplicaFiles {
    *   process uses the directory; DATA_CORRUPT, DISK_FULL, DISK_FAILED
    */
   constructor(path: string, options: DataDirectoryOptions) {
+    using onError = new DisposableStack();
+    onError.use(lockDirectory(path));
     this.path = path;
     this.indexMemory = options.indexMemory ?? new IndexMemory();
     this.#options = options;
@@ -211,6 +215,7 @@ export class DataDirectory implements ReplicaFiles {
           reason,
         }),
     });
+    this.#lock = onError.move();
   }
 
   /**
@@ -402,12 +407,12 @@ export class DataDirectory implements ReplicaFiles {
     this.workers.close();
     this.#checkpoints.end();
     this.#journal?.abandon();
+    this.#lock[Symbol.dispose]();
   }
 
   /**
-   * The steps of {@linkcode load}. They first open the SQLite file of `default` as a lock: that
-   * fails if another process runs a node in this directory. Without the lock, this process would
-   * read a journal that is being written, take it for damaged, and might write to it.
+   * The steps of {@linkcode load}. They first open the SQLite file of `default`, which fails if a
+   * node of dkv 0.3 runs in this directory: that version locks only its SQLite files.
    */
   *#loadLocked(loader: StoreLoader): Steps<void> {
     const rows = this.#lockDefault();
@@ -464,4 +469,18 @@ export class DataDirectory implements ReplicaFiles {
   #pathOf(id: GroupId): string {
     return `${this.path}/${id}.db`;
   }
+}
+
+/**
+ * Keeps other nodes out of a directory until the result is disposed. A second node would read a
+ * journal that is being written, take it for damaged, and might write to it. SQLite's lock on the
+ * file of `default` isn't enough, because a snapshot replaces that file.
+ *
+ * @throws {DkvError} CONFIG_INVALID if another node has the lock
+ */
+function lockDirectory(path: string): Disposable {
+  using onError = new DisposableStack();
+  const directory = onError.use(Deno.openSync(path));
+  if (!directory.tryLockSync(true)) throw inUseError(path);
+  return onError.move();
 }

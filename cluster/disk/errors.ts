@@ -96,10 +96,7 @@ export function translateError(path: string, cause: unknown): Error {
         `No space left to write ${path}: free some space on its disk`,
       );
     case "busy":
-      return error(
-        "CONFIG_INVALID",
-        `${path} is in use by another process: each node needs its own data directory`,
-      );
+      return inUseError(path, cause);
     case "unwritable":
       return error(
         "CONFIG_INVALID",
@@ -115,6 +112,13 @@ export function translateError(path: string, cause: unknown): Error {
     default:
       return error("INTERNAL", `Cannot use ${path}: ${message}`);
   }
+}
+
+/** The error for a file or directory that another process has locked. */
+export function inUseError(path: string, cause?: unknown): DkvError {
+  const text =
+    `${path} is in use by another process: each node needs its own data directory`;
+  return new DkvError("CONFIG_INVALID", text, { cause });
 }
 
 /** True if SQLite found no space to write the file at `path`. */
