@@ -209,7 +209,8 @@ export function databaseWarning(
   if (first !== undefined) {
     const names = namesOf(outvoted);
     return `the replica of ${names} has other data than the majority, and serves no reads. ` +
-      `Stop the node, make a copy of its data directory, move ${first}.db out of it, and start the node again`;
+      `Stop the node. If the database still accepts writes, make a copy of the data directory, and move ${first}.db out of it. ` +
+      "Then start the node again";
   }
   if (undecided.length > 0) return `${namesOf(undecided)}: ${UNDECIDED}`;
   return [
