@@ -20,6 +20,7 @@ import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
 import { restoringError, SUPERSEDED } from "../store/restore.ts";
 import { rangeOf } from "../store/range.ts";
 import { type ErrorResult, errorResult, type Result } from "../store/result.ts";
+import { refusalOfOperators } from "../store/indexes/bound_operators.ts";
 import { quoteKey } from "../store/indexes/entries.ts";
 import type { Store } from "../store.ts";
 import type { KnownUsers } from "../cluster/known_users.ts";
@@ -59,6 +60,7 @@ export interface AdmissionOptions {
 export interface AdmittingReplica {
   readonly id: string;
   readonly store: Pick<Store, "users" | "sessions" | "refusalOf" | "restore">;
+  readonly clusterVersion: number;
   readonly isClosed: boolean;
   readonly divergence: DkvError | null;
 }
@@ -130,9 +132,12 @@ export class Admission implements ReadAdmission {
     if (isUnprotected) return errorResult("AUTH_REQUIRED", UNPROTECTED);
     const of = { users: known ?? store.users, database };
     const check = store.refusalOf(access, caller, of);
-    return this.#isHidden() && usesData(access)
-      ? andThen(check, (refusal) => refusal ?? restoringError(database))
-      : check;
+    const obstacle = this.#isHidden() && usesData(access)
+      ? restoringError(database)
+      : refusalOfOperators(access, this.#group);
+    return obstacle === null
+      ? check
+      : andThen(check, (refusal) => refusal ?? obstacle);
   }
 
   /**

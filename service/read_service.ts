@@ -61,7 +61,7 @@ import {
   type RangeOperation,
   type ReadPoint,
 } from "../store/range.ts";
-import { queryIndex, recordsAccess } from "../store/reads/index_query.ts";
+import { queryAccess, queryIndex } from "../store/reads/index_query.ts";
 import { query } from "../store/operations/read_only_transaction.ts";
 import type { RangeReader } from "../store/reads/range_read.ts";
 import {
@@ -184,7 +184,7 @@ export class ReadService {
     checkQuery(request);
     const { allowStale, revision } = request;
     const arrivedMs = performance.now();
-    const access = recordsAccess(request.range.index);
+    const access = queryAccess(request.range);
     await waitAt(this.#gate, access, { ...options, allowStale, revision });
     const views = this.#openForQuery(request, options.caller);
     return await this.#queryInSteps(request, views, { ...options, arrivedMs });
@@ -213,7 +213,7 @@ export class ReadService {
       return this.#queryInSteps(request, views, { ...options, begun: steps });
     }
     views.close();
-    const access = recordsAccess(request.range.index);
+    const access = queryAccess(request.range);
     this.#sampler.begin("query", access, options)?.(options.arrivedMs);
     this.countSent(resultBytes(first.value), access, options);
     return first.value;
@@ -222,7 +222,7 @@ export class ReadService {
   #openForQuery(request: QueryRequest, caller: Caller): Views {
     const { range, revision, allowStale, hiddenUntilMs } = request;
     const reader = { caller, revision, allowStale, hiddenUntilMs };
-    return this.#gate.open(recordsAccess(range.index), reader);
+    return this.#gate.open(queryAccess(range), reader);
   }
 
   /**
@@ -237,7 +237,7 @@ export class ReadService {
       readonly begun?: Steps<ResultOf<"query">> | undefined;
     },
   ): Promise<ResultOf<"query">> {
-    const access = recordsAccess(request.range.index);
+    const access = queryAccess(request.range);
     const end = this.#sampler.begin("query", access, options);
     const begin = () => {
       const { keys } = views;

@@ -74,7 +74,7 @@ export function compareAccess(compare: Compare): Access {
   const { value, queried } = compare;
   if (queried !== undefined) {
     const { range } = recordsAccess(queried.range.index);
-    return { type: "compare", range, value, isQuery: true };
+    return { type: "compare", range, value, query: queried.range };
   }
   return { type: "compare", range: comparedRange(compare), value };
 }

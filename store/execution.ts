@@ -66,6 +66,7 @@ import {
   type OperationResult,
   sumBytes,
 } from "./result.ts";
+import { filterOf } from "./indexes/bound_operators.ts";
 import type { IndexReader } from "./indexes/index_reader.ts";
 import type { IndexUpkeep } from "./indexes/upkeep.ts";
 import { WriteCheck } from "./indexes/write_check.ts";
@@ -117,6 +118,7 @@ export interface ExecutionNeeds {
   readonly queues: Queues;
   readonly indexReader: IndexReader;
   readonly limits: StoreLimits;
+  readonly state: { readonly clusterVersion: number };
   readonly indexUpkeep: Pick<
     IndexUpkeep,
     | "hasIndexes"
@@ -200,6 +202,7 @@ export class Execution {
       hiddenUntilMs: isHiding ? expired.untilMs : undefined,
       mayHideKeysIn: (range, meter) => this.#hasExpiredKeysIn(range, meter),
       timer: mvcc.timer,
+      filterOf: (range) => filterOf(range, this.#store.state),
       readyIndex: (index) => indexReader.findReady(index, point.revision),
       scan: isHiding
         ? (range, options) => this.#withoutExpired(mvcc.scan(range, options))

@@ -34,7 +34,12 @@ import {
   reserveKeyDelete,
 } from "./delete_cost.ts";
 import type { ExpiredKeys } from "./expired_keys.ts";
-import { type Access, accessesOf, type Footprint } from "./footprint.ts";
+import {
+  type Access,
+  accessesOf,
+  type Footprint,
+  queryOfAccess,
+} from "./footprint.ts";
 import type { Keys } from "./keys.ts";
 import type { Leases } from "./leases.ts";
 import type { StoreLimits } from "./limits.ts";
@@ -338,8 +343,9 @@ export class Expiry {
   }
 }
 
+/** True if a query of a transaction skips expired records by itself. */
 function isQuery(access: Access): boolean {
-  return "isQuery" in access && access.isQuery === true;
+  return access.type !== "read" && queryOfAccess(access) !== undefined;
 }
 
 /** The keys whose present state an access uses. Batches skip expired keys themselves. */

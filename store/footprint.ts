@@ -13,7 +13,7 @@
  */
 
 import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
-import type { Index, Range } from "../proto/generated/kvstore.ts";
+import type { Index, IndexRange, Range } from "../proto/generated/kvstore.ts";
 import type { Key, RangeOperation } from "./range.ts";
 
 /** What a caller wants to do. */
@@ -33,19 +33,24 @@ export type Access =
     readonly inBatches?: boolean;
   }
   /** Read, count or watch the keys of a range. */
-  | { readonly type: "read"; readonly range: Range }
+  | {
+    readonly type: "read";
+    readonly range: Range;
+    /** Set if an index selects some records of the range. */
+    readonly query?: IndexRange;
+  }
   /** Read entries, and put them into the result. */
   | {
     readonly type: "return";
     readonly selection: ReturnedEntries;
-    /** True if an index selects some records of the range. */
-    readonly isQuery?: boolean;
+    /** Set if an index selects some records of the range. */
+    readonly query?: IndexRange;
   }
   | {
     readonly type: "compare";
     readonly range: Range;
-    /** True if an index selects some records of the range. */
-    readonly isQuery?: boolean;
+    /** Set if an index selects some records of the range. */
+    readonly query?: IndexRange;
     /** Undefined if the values of the keys aren't compared. */
     readonly value: Uint8Array | undefined;
   }
@@ -243,6 +248,11 @@ export function largestSum(
     total = footprint.type === "all" ? total + sum : Math.max(total, sum);
   }
   return total;
+}
+
+/** The query by which an access selects its records; undefined if it has none. */
+export function queryOfAccess(access: Access): IndexRange | undefined {
+  return "query" in access ? access.query : undefined;
 }
 
 /** The range that an access reads or deletes; null if it names none. */

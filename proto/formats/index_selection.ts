@@ -29,6 +29,7 @@ import { type Key, prefixEnd } from "../../base/latin1.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { type Meter, WORK } from "../../base/work.ts";
+import type { Bounds } from "./index_bounds.ts";
 import { type IndexMessage, variantOf } from "./index_definition.ts";
 import {
   encodeQueryValue,
@@ -43,14 +44,15 @@ import {
 import { textPrefixOf, typeRangeOf } from "./index_value.ts";
 import type { EntryRules } from "./record_fields.ts";
 
-/** The message `IndexRange` without its index. The values are texts in Extended JSON. */
-export interface Filter {
+/**
+ * The message `IndexRange` without its index, after `unwrapBounds`. The values are texts in
+ * Extended JSON.
+ */
+export interface Filter extends Bounds {
   readonly equals: readonly string[];
   readonly anyOf?: {
     readonly alternatives: readonly { readonly equals: readonly string[] }[];
   } | undefined;
-  readonly start?: string | undefined;
-  readonly end?: string | undefined;
   readonly startsWith?: string | undefined;
 }
 
@@ -317,7 +319,7 @@ function alternativesOf({ anyOf }: Filter): (readonly string[])[] {
  * ends where the values of that bound's type end, so that "from 10" finds no texts.
  */
 function boundsOf(
-  { start, end, startsWith }: Filter,
+  { start, end, excludesStart, includesEnd, startsWith }: Filter,
   index: IndexShape,
 ): PositionRange | null {
   const hasBound = start !== undefined || end !== undefined;
@@ -335,13 +337,20 @@ function boundsOf(
   );
   const type = typeRangeOf(lower ?? upper!);
   const bounds = { start: lower ?? type.start, end: upper ?? type.end };
-  if (bounds.start <= bounds.end) return bounds;
-  throw new DkvError(
-    "RANGE_INVERTED",
-    `The range ends at ${shortened(end!)}, before its start ${
-      shortened(start!)
-    }`,
-  );
+  if (bounds.start > bounds.end) {
+    throw new DkvError(
+      "RANGE_INVERTED",
+      `The range ends at ${shortened(end!)}, before its start ${
+        shortened(start!)
+      }`,
+    );
+  }
+  // An encoded value shows where it ends, so only the positions of that value begin with it.
+  if (excludesStart) bounds.start = prefixEnd(bounds.start);
+  if (includesEnd) bounds.end = prefixEnd(bounds.end);
+  // "Above 5 and below 5" is empty, like "from 5 and below 5".
+  if (bounds.end < bounds.start) bounds.end = bounds.start;
+  return bounds;
 }
 
 /** Four bytes that depend on all parts, and on where each part ends. */

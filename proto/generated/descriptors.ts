@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "0aae43c6b6ad6dfec5bf3742a25a6a4f793ab4753499936d2b97c392db2abc6e";
+export const SOURCES_HASH: string = "cfc47ae9ad6685700e7062eac7d075d50296ecf0a894573acd66c2d1401af64a";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -2902,10 +2902,13 @@ export interface IndexRange {
   readonly equals: readonly (string)[];
   /**
    * The lowest value of the field after `equals` and `any_of`. If only one of `start` and `end` is
-   * set, the range has only values of that bound's type.
+   * set, the range has only values of that bound's type. `{"$gt":25}` excludes the value itself.
    */
   readonly start?: string | undefined;
-  /** Exclusive. */
+  /**
+   * Exclusive, but `{"$lte":25}` includes the value. Both operators need cluster version 14: before
+   * that, they fail with UPGRADE_REQUIRED, and on a node of dkv 0.3.0 with INDEX_INVALID.
+   */
   readonly end?: string | undefined;
   /** The values that the fields after `equals` may have. They only select, and don't sort. */
   readonly anyOf?: IndexAlternatives | undefined;

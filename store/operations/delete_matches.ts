@@ -22,7 +22,8 @@ import {
 } from "../indexes/layout.ts";
 import type { Mvcc } from "../mvcc.ts";
 import { type Key, keyAfter, type KeyVersion } from "../range.ts";
-import { workToEncode, workToFind } from "../reads/index_query.ts";
+import { filterOf } from "../indexes/bound_operators.ts";
+import { queryAccess, workToEncode, workToFind } from "../reads/index_query.ts";
 import { refuseWriteId } from "../validate.ts";
 import { checkNames } from "./change_indexes.ts";
 import type { CommandDefinition } from "./definition.ts";
@@ -48,9 +49,9 @@ export const DELETE_MATCHES: CommandDefinition<
   },
 
   /** The number of deleted records tells something about their values, so it is also a read. */
-  footprint({ range: { index } }) {
-    const range = prefixRange(index.prefix);
-    return all({ type: "read", range }, {
+  footprint({ range: query }) {
+    const range = prefixRange(query.index.prefix);
+    return all(queryAccess(query), {
       type: "delete",
       range,
       inBatches: true,
@@ -63,7 +64,7 @@ export const DELETE_MATCHES: CommandDefinition<
     let matches;
     try {
       const found = indexReader.findReady(range.index, mvcc.revision);
-      const ranges = rangesOf(range, found.index)
+      const ranges = rangesOf(filterOf(range, store.state), found.index)
         .map((positions) => entriesAt(found, positions));
       keys.stepBudget.spend(workToFind(ranges));
       matches = recordsIn(ranges, found, mvcc);

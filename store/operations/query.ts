@@ -33,12 +33,12 @@ export const QUERY: OperationDefinition<QueryRequest> = {
     checkQuery(request);
   },
 
-  footprint({ range: { index }, limit, reverse, countOnly: keysOnly }) {
-    const { range } = recordsAccess(index);
+  footprint({ range: query, limit, reverse, countOnly: keysOnly }) {
+    const { range } = recordsAccess(query.index);
     return {
       type: "return",
       selection: { range, limit, reverse, keysOnly },
-      isQuery: true,
+      query,
     };
   },
 

@@ -31,10 +31,12 @@ import {
 } from "../../proto/formats/index_selection.ts";
 import type {
   Index,
+  IndexRange,
   QueriedRange,
   QueryRequest,
   Range,
 } from "../../proto/generated/kvstore.ts";
+import type { Access } from "../footprint.ts";
 import { type KeyVersion, rangeOf, type ReadPoint } from "../range.ts";
 import { ENTRY_OVERHEAD_BYTES, type ResultOf } from "../result.ts";
 import { multikeyFieldsOf } from "../indexes/entries.ts";
@@ -59,6 +61,8 @@ export interface IndexSource
   readonly hiddenUntilMs: number | undefined;
   /** See `View.mayHideKeysIn`. Call it only if `hiddenUntilMs` is set. */
   mayHideKeysIn(range: Range, meter: Meter): Steps<boolean>;
+  /** What a query selects. In a command, that depends on the cluster version. */
+  filterOf(range: IndexRange): Filter;
   /** See `IndexReader.findReady`. */
   readyIndex(index: Index): FoundIndex;
   /**
@@ -73,6 +77,11 @@ export function recordsAccess(
   { prefix }: Pick<Index, "prefix">,
 ): { readonly type: "read"; readonly range: Range } {
   return { type: "read", range: prefixRange(prefix) };
+}
+
+/** Like {@linkcode recordsAccess}, for one query. */
+export function queryAccess(query: IndexRange): Access {
+  return { type: "read", range: prefixRange(query.index.prefix), query };
 }
 
 /** The work of encoding a filter. Count it first, because the filter may be invalid. */
@@ -155,10 +164,12 @@ export function* isUnchanged(
   if (meter(workToEncode(queried.range))) yield;
   const walk = walkAgain(queried, source);
   // Without fields, only the state tells which values are valid. Others then compare as false.
-  const { range } = queried;
+  const { index } = queried.range;
   const work = walk?.workToBegin ??
     workToFind(
-      range.index.fields.length > 0 ? rangesOf(range, range.index) : [],
+      index.fields.length > 0
+        ? rangesOf(source.filterOf(queried.range), index)
+        : [],
     );
   if (meter(work)) yield;
   if (walk === null) return false;
@@ -237,7 +248,12 @@ class EntryWalk {
 
   constructor(source: IndexSource, stored: FoundIndex, bounds: Bounds) {
     const { reverse, cursor, last = "", expected } = bounds;
-    const selection = new IndexSelection(stored.index, bounds);
+    const range = source.filterOf(bounds.range);
+    const selection = new IndexSelection(stored.index, {
+      range,
+      reverse,
+      cursor,
+    });
     const prefixBytes = entryPrefixOf(stored).length;
     const multikeyFields = multikeyFieldsOf(stored);
     this.selection = selection;

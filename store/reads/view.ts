@@ -12,6 +12,8 @@
 import type { Steps } from "../../base/scheduler.ts";
 import type { StepTimer } from "../../base/step_timer.ts";
 import { KEYS_PER_STEP, type Meter, stepsOf, WORK } from "../../base/work.ts";
+import { unwrapBounds } from "../../proto/formats/index_bounds.ts";
+import type { Filter } from "../../proto/formats/index_selection.ts";
 import { expiryOf } from "../key_index/deadline_order.ts";
 import type { SearchStep } from "../key_index/expiry_minutes.ts";
 import { slotsOf } from "../key_slots.ts";
@@ -46,6 +48,7 @@ import type {
   Entry,
   Index,
   IndexInfo,
+  IndexRange,
   Range,
 } from "../../proto/generated/kvstore.ts";
 
@@ -128,6 +131,11 @@ export class View implements RangeSource, IndexSource {
   /** The time by which the hidden keys had expired; undefined if the view hides none. */
   get hiddenUntilMs(): number | undefined {
     return this.#expired?.untilMs;
+  }
+
+  /** A read doesn't pass the log, so it needn't refuse what dkv 0.3.0 refuses. */
+  filterOf(range: IndexRange): Filter {
+    return unwrapBounds(range);
   }
 
   /** False if a key, or an index with this prefix, belongs to another shard. */
