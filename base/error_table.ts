@@ -99,7 +99,7 @@ export const ERROR_TABLE = {
     class: "invalid",
     grpc: 3,
     http: 400,
-    advice: "swap the bounds, or leave out `end`",
+    advice: "swap the bounds, or leave one out",
   },
   /** A revision is not an integer from 1 to 2^53 - 1, or a revert would go forward. */
   REVISION_INVALID: {

@@ -149,6 +149,7 @@ export type {
   PageOptions,
 } from "./keys/list.ts";
 export type { ListIterator } from "./calls/list_iterator.ts";
+export type { RangeBounds } from "./calls/bounds.ts";
 export type { CallOptions } from "./calls/arguments.ts";
 export type { ConnectOptions, TlsOptions } from "./transport/connect_target.ts";
 export {

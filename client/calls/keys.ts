@@ -14,6 +14,12 @@ import {
   describe,
   type Kinds,
 } from "./arguments.ts";
+import {
+  boundKinds,
+  checkBounds,
+  intervalOf,
+  type RangeBounds,
+} from "./bounds.ts";
 import { fromLatin1, textOfKey, toLatin1 } from "../../base/latin1.ts";
 
 /** A key: text, which is stored as UTF-8, or bytes. Not empty. */
@@ -51,19 +57,14 @@ export function json(value: unknown): string {
 }
 
 /**
- * The keys from `start` (inclusive) to `end` (exclusive), in byte order. Only a missing bound is
- * open: an empty `end` selects nothing, and so do equal bounds. Any other `end` before the `start`
- * throws RANGE_INVERTED.
+ * The keys between two bounds, in byte order: `{ gte: "a", lt: "m" }`, or `{ gt: lastKey }`. Only a
+ * missing bound is open: an empty upper bound selects nothing. So do equal bounds, unless both
+ * include their key. Any other upper bound before the lower bound throws RANGE_INVERTED.
  *
  * A read ignores an undefined bound. A delete and `History` throw a `TypeError` for an undefined
  * bound, because they could change more keys than the program intends.
  */
-export interface KeyRange {
-  /** The first key of the range. Default: the first key of the store. */
-  readonly start?: Key | undefined;
-  /** The first key after the range. Default: none, so that the range extends to the last key. */
-  readonly end?: Key | undefined;
-}
+export type KeyRange = RangeBounds<Key>;
 
 /** Several keys: all with a prefix, or all in a range. */
 export type Keys = { readonly prefix: Key } | { readonly range: KeyRange };
@@ -84,7 +85,7 @@ export const KEYS = { prefix: "bytes", range: "object" } as const;
 /** @internal */
 export const TARGET = { key: "bytes", ...KEYS } as const;
 
-const RANGE = { start: "bytes", end: "bytes" } as const;
+const RANGE = boundKinds("bytes");
 
 /**
  * Checks that exactly one of `key`, `prefix` and `range` is given. Otherwise, a misspelled or
@@ -100,7 +101,7 @@ export function checkTarget(
   }
   const { range }: { range?: KeyRange } = target;
   if (range === undefined) return;
-  checkOptions(range, RANGE);
+  checkBounds(range, RANGE);
   // A read may cover all keys anyway.
   if (!optional) checkPresent(range, RANGE);
 }
@@ -162,12 +163,33 @@ export function toRange(keys: Keys): api.Range {
     const start = toBytes(keys.prefix);
     return { start, end: prefixEnd(start) };
   }
-  const { start = "", end } = keys.range;
+  const { start, end } = halfOpen(keys.range);
   if (end?.length !== 0) {
     return { start: toBytes(start), end: toBytes(end ?? "") };
   }
   const bound = toBytes(start.length > 0 ? start : LOWEST_KEY);
   return { start: bound, end: bound };
+}
+
+/**
+ * The same keys as a range that includes its `start` and excludes its `end`, which is the only form
+ * that the protocols have. `end` is undefined if the range is open, and empty if its bound was.
+ *
+ * @internal
+ */
+export function halfOpen(
+  range: KeyRange,
+): { start: Key; end: Key | undefined } {
+  const { start = "", end, excludesStart, includesEnd } = intervalOf(range);
+  if (!excludesStart && !includesEnd) return { start, end };
+  const lower = toBytes(start);
+  const first = excludesStart ? keyAfter(lower) : lower;
+  if (end === undefined) return { start: first, end };
+  const upper = toBytes(end), order = compareBytes(lower, upper);
+  // Moving a bound must not make an inverted range valid, or an empty range inverted.
+  const isEmpty = upper.length === 0 || (order === 0 && excludesStart);
+  if (order > 0 || isEmpty) return { start, end };
+  return { start: first, end: includesEnd ? keyAfter(upper) : upper };
 }
 
 /** Reverses {@linkcode toRange}. Passed on as it is, an open range would select nothing. */
@@ -182,7 +204,7 @@ export function isEmptyRange({ start, end }: api.Range): boolean {
   return end.length > 0 && compareBytes(start, end) === 0;
 }
 
-/** True for a `range` with an empty end, or with equal bounds. */
+/** True for a `range` that no key can be in, unless it is inverted. */
 export function selectsNothing(keys: Keys): boolean {
   return isEmptyRange(toRange(keys));
 }

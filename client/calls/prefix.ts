@@ -12,7 +12,14 @@
 
 import { copyOfBytes } from "../../base/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
-import { type Key, type Keys, prefixEnd, toBytes, toRange } from "./keys.ts";
+import {
+  halfOpen,
+  type Key,
+  type Keys,
+  prefixEnd,
+  toBytes,
+  toRange,
+} from "./keys.ts";
 import { type Change, changeOf, Entry } from "./result.ts";
 
 /** The prefix of a client. It is empty for a client of the whole database. */
@@ -57,7 +64,8 @@ export class Prefix {
 
   range(keys: Keys): api.Range {
     if ("prefix" in keys) return toRange({ prefix: this.add(keys.prefix) });
-    const start = this.add(keys.range.start ?? ""), { end } = keys.range;
+    const { start: first, end } = halfOpen(keys.range);
+    const start = this.add(first);
     if (end === undefined) {
       return { start: toBytes(start), end: prefixEnd(this.#bytes) };
     }

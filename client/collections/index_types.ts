@@ -11,6 +11,7 @@ import type {
   JsonDecimal,
   JsonObjectId,
 } from "../../proto/formats/json_wrappers.ts";
+import type { RangeBounds } from "../calls/bounds.ts";
 
 /** The types of JavaScript that an index can sort. */
 export type NativeValue =
@@ -163,13 +164,12 @@ export type IndexValues<Output, Declared, Name> = Name extends keyof Declared
   : [QueryValue<Output, Name>]
   : [QueryValue<Output, Name>];
 
-/** The values of a field from `start` (inclusive) to `end` (exclusive). */
-export interface ValueRange<Value> {
-  /** The first value. Default: the lowest value with the type of `end`. */
-  readonly start?: Value | undefined;
-  /** The value after the last. Default: beyond the highest value with the type of `start`. */
-  readonly end?: Value | undefined;
-}
+/**
+ * The values of a field between two bounds: `{ gt: 10, lte: 19.99 }`. With only one bound, only
+ * values of its type match. `gt` and `lte` need cluster version 14, and fail with UPGRADE_REQUIRED
+ * before it.
+ */
+export type ValueRange<Value> = RangeBounds<Value>;
 
 /** The values of the first fields of an index. A single value needs no tuple. */
 export type Equals<Values extends readonly unknown[]> = Values extends

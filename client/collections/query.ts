@@ -12,7 +12,9 @@ import {
   describe,
   limitsOf,
 } from "../calls/arguments.ts";
+import { checkBounds, type RangeBounds } from "../calls/bounds.ts";
 import {
+  BOUNDS,
   checkDefined,
   checkHasFilter,
   type FieldValue,
@@ -63,7 +65,7 @@ export interface UncheckedQuery extends GetOptions {
   readonly equals?: unknown;
   readonly anyOf?: readonly unknown[];
   readonly startsWith?: string;
-  readonly range?: { readonly start?: unknown; readonly end?: unknown };
+  readonly range?: RangeBounds<unknown>;
   readonly limit?: number;
   readonly offset?: number;
   readonly reverse?: boolean;
@@ -72,7 +74,6 @@ export interface UncheckedQuery extends GetOptions {
 
 /** In a collection, a single value of `equals` needs no array. @internal */
 export const FILTER = { ...INDEX_FILTER, equals: "any" } as const;
-const BOUNDS = { start: "any", end: "any" } as const;
 
 /**
  * Turns the options of a call into a query.
@@ -94,7 +95,7 @@ export function queryOf(index: Declaration, options: UncheckedQuery): Query {
       : [options.equals];
     if (equals.length === 0) throw refuse("needs a value for its first field");
   }
-  if (range !== undefined) checkOptions(range, BOUNDS);
+  if (range !== undefined) checkBounds(range, BOUNDS);
   const used = equals.length + (anyOf?.slice(0, 1).flat().length ?? 0) +
     ((range ?? startsWith) === undefined ? 0 : 1);
   if (used > index.fields.length) {

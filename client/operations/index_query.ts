@@ -11,6 +11,11 @@ import {
   encodeExtendedJson,
   isPlainObject,
 } from "../../proto/formats/extended_json.ts";
+import {
+  type BoundTexts,
+  unwrapBounds,
+  wrapBounds,
+} from "../../proto/formats/index_bounds.ts";
 import { isSameIndex } from "../../proto/formats/index_definition.ts";
 import { IndexSelection } from "../../proto/formats/index_selection.ts";
 import { encodeValue } from "../../proto/formats/index_value.ts";
@@ -28,6 +33,12 @@ import {
   describe,
   type OptionKinds,
 } from "../calls/arguments.ts";
+import {
+  boundKinds,
+  checkBounds,
+  intervalOf,
+  type RangeBounds,
+} from "../calls/bounds.ts";
 import {
   foreignCursor,
   fromBase64Url,
@@ -87,13 +98,11 @@ export interface IndexFilter {
   readonly anyOf?: readonly (FieldValue | readonly FieldValue[])[] | undefined;
   /** Instead of `range`: the text with which the next field begins. */
   readonly startsWith?: string | undefined;
-  /** The values of the next field. With only one bound, only values of its type match. */
-  readonly range?: {
-    /** The lowest value. */
-    readonly start?: FieldValue | undefined;
-    /** Exclusive. */
-    readonly end?: FieldValue | undefined;
-  } | undefined;
+  /**
+   * The values of the next field. With only one bound, only values of its type match. `gt` and
+   * `lte` need cluster version 14, and fail with UPGRADE_REQUIRED before it.
+   */
+  readonly range?: RangeBounds<FieldValue> | undefined;
 }
 
 /** Reads one page of an index. Only a transaction without writes can have this operation. */
@@ -170,7 +179,8 @@ export const FILTER = {
   range: "object",
 } as const satisfies OptionKinds<IndexFilter>;
 
-const BOUNDS = { start: "any", end: "any" } as const;
+/** The types of the values are checked when the query is encoded. */
+export const BOUNDS = boundKinds("any");
 
 export function checkIndex(index: IndexDefinition): void {
   checkArgument("index", { kind: "object", value: index });
@@ -185,7 +195,7 @@ export function checkIndex(index: IndexDefinition): void {
 
 export function checkQuery({ index, range }: QueryOperation): void {
   checkIndex(index);
-  if (range !== undefined) checkOptions(range, BOUNDS);
+  if (range !== undefined) checkBounds(range, BOUNDS);
 }
 
 /**
@@ -251,7 +261,7 @@ export function selectionOf(
 ): IndexSelection {
   const range = toIndexRange(query, prefix);
   return new IndexSelection(range.index, {
-    range,
+    range: unwrapBounds(range),
     reverse: query.reverse === true,
     cursor: query.after,
   });
@@ -265,8 +275,7 @@ export function toIndexRange(
   >,
   prefix: Prefix,
 ): api.IndexRange {
-  // As with keys, an empty end selects nothing, whatever the start is.
-  const start = range?.end === "" ? "" : range?.start;
+  const { start, end } = encodeBounds(range ?? {});
   return {
     index: toIndex(index, prefix),
     equals: [...equals].map(encodeFieldValue),
@@ -274,9 +283,22 @@ export function toIndexRange(
     startsWith: startsWith === undefined
       ? undefined
       : encodeFieldValue(startsWith),
-    start: start === undefined ? undefined : encodeFieldValue(start),
-    end: range?.end === undefined ? undefined : encodeFieldValue(range.end),
+    start,
+    end,
   };
+}
+
+function encodeBounds(range: RangeBounds<FieldValue>): BoundTexts {
+  const { start, end, excludesStart, includesEnd } = intervalOf(range);
+  const [lower, upper] = [start, end].map((value) =>
+    value === undefined ? undefined : encodeFieldValue(value)
+  );
+  // As with keys, an empty upper bound selects nothing, whatever the lower bound is. But a field can
+  // be an empty text, so `lte` finds that text, unless the range begins elsewhere.
+  const findsEmptyText = includesEnd && (start === undefined || start === "");
+  return end === "" && !findsEmptyText
+    ? { start: upper, end: upper }
+    : wrapBounds({ start: lower, end: upper, excludesStart, includesEnd });
 }
 
 export function toQueriedRange(

@@ -79,6 +79,7 @@ import client_admin_single_node_ts from "../../client/admin/single_node.ts" with
 import client_admin_warnings_ts from "../../client/admin/warnings.ts" with { type: "text" };
 import client_admin_zone_summary_ts from "../../client/admin/zone_summary.ts" with { type: "text" };
 import client_calls_arguments_ts from "../../client/calls/arguments.ts" with { type: "text" };
+import client_calls_bounds_ts from "../../client/calls/bounds.ts" with { type: "text" };
 import client_calls_keys_ts from "../../client/calls/keys.ts" with { type: "text" };
 import client_calls_list_iterator_ts from "../../client/calls/list_iterator.ts" with { type: "text" };
 import client_calls_plain_data_ts from "../../client/calls/plain_data.ts" with { type: "text" };
@@ -251,6 +252,7 @@ import proto_formats_denokv_value_ts from "../../proto/formats/denokv_value.ts" 
 import proto_formats_extended_json_ts from "../../proto/formats/extended_json.ts" with { type: "text" };
 import proto_formats_folder_ts from "../../proto/formats/folder.ts" with { type: "text" };
 import proto_formats_heartbeat_ts from "../../proto/formats/heartbeat.ts" with { type: "text" };
+import proto_formats_index_bounds_ts from "../../proto/formats/index_bounds.ts" with { type: "text" };
 import proto_formats_index_definition_ts from "../../proto/formats/index_definition.ts" with { type: "text" };
 import proto_formats_index_entry_ts from "../../proto/formats/index_entry.ts" with { type: "text" };
 import proto_formats_index_selection_ts from "../../proto/formats/index_selection.ts" with { type: "text" };
@@ -342,6 +344,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/admin/warnings.ts": client_admin_warnings_ts,
   "client/admin/zone_summary.ts": client_admin_zone_summary_ts,
   "client/calls/arguments.ts": client_calls_arguments_ts,
+  "client/calls/bounds.ts": client_calls_bounds_ts,
   "client/calls/keys.ts": client_calls_keys_ts,
   "client/calls/list_iterator.ts": client_calls_list_iterator_ts,
   "client/calls/plain_data.ts": client_calls_plain_data_ts,
@@ -514,6 +517,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/extended_json.ts": proto_formats_extended_json_ts,
   "proto/formats/folder.ts": proto_formats_folder_ts,
   "proto/formats/heartbeat.ts": proto_formats_heartbeat_ts,
+  "proto/formats/index_bounds.ts": proto_formats_index_bounds_ts,
   "proto/formats/index_definition.ts": proto_formats_index_definition_ts,
   "proto/formats/index_entry.ts": proto_formats_index_entry_ts,
   "proto/formats/index_selection.ts": proto_formats_index_selection_ts,

@@ -15,6 +15,12 @@ const EMPTY: readonly KeyRange[] = [
   { start: "log/2", end: "" },
   { start: "log/2", end: "log/2" },
   { start: new TextEncoder().encode("log/2"), end: "log/2" },
+  { lt: "" },
+  { lte: "" },
+  { gt: "log/2", lte: "" },
+  { gt: "log/2", lt: "log/2" },
+  { gt: "log/2", lte: "log/2" },
+  { gt: "log/2", lt: "log/2\0" },
 ];
 
 /** Runs a check for each empty range, with and without a prefix. All keys must survive it. */
@@ -96,11 +102,21 @@ clientSteps("empty ranges", {
 
   async "an index finds nothing before an empty end"(kv) {
     const events = kv.collection("event/", undefined, { indexes: { id: {} } });
-    for (const id of [1, "a", "b"]) await events.put(`${id}`, { id });
+    for (const id of [1, "", "a", "b"]) await events.put(`id${id}`, { id });
     for (const start of [0, "", "a"]) {
-      const query = { range: { start, end: "" } };
-      assertEquals(await events.by("id").count(query), 0);
-      assertEquals(await events.by("id").delete(query), { deleted: 0 });
+      const ranges = [
+        { start, end: "" },
+        { gt: start, lt: "" },
+        { gt: start, lte: "" },
+      ];
+      for (const range of ranges) {
+        assertEquals(await events.by("id").count({ range }), 0);
+        assertEquals(await events.by("id").delete({ range }), { deleted: 0 });
+      }
+    }
+    // Only `lte` can name the empty text itself.
+    for (const range of [{ lte: "" }, { gte: "", lte: "" }]) {
+      assertEquals(await events.by("id").count({ range }), 1);
     }
   },
 

@@ -1,12 +1,16 @@
 /**
  * Random queries of a collection agree with a model that sorts plain arrays: in both directions,
- * with arrays, alternatives, offsets and cursors, and in transactions with own writes and
- * conflicts.
+ * with arrays, alternatives, all kinds of bounds, offsets and cursors, and in transactions with own
+ * writes and conflicts.
  */
 
 import { assertEquals, assertGreater } from "@std/assert";
 import fc from "fast-check";
-import { type Client, unchecked } from "../../../client/client.ts";
+import {
+  type Client,
+  type RangeBounds,
+  unchecked,
+} from "../../../client/client.ts";
 import "../../harness/seed.ts";
 import { clientSteps } from "../helpers.ts";
 
@@ -21,8 +25,8 @@ interface Query {
   readonly equals: number[];
   /** The values of the fields after `equals`. Without `anyOf`, one alternative without values. */
   readonly alternatives: number[][];
-  /** The lowest value of the next field, if the index has a next field. */
-  readonly start: number;
+  /** The values of the next field, if the index has a next field. */
+  readonly range: RangeBounds<number>;
   readonly reverse: boolean;
   readonly offset: number;
   readonly limit: number;
@@ -51,18 +55,34 @@ function writeOf(arrayFields: readonly string[]): fc.Arbitrary<Write> {
   });
 }
 
+/** Up to one bound for each side, under any of its names. The bounds may be equal. */
+const anyRange: fc.Arbitrary<RangeBounds<number>> = fc.tuple(
+  fc.constantFrom(null, "gt", "gte", "start"),
+  fc.nat(1),
+  fc.constantFrom(null, "lt", "lte", "end"),
+  fc.integer({ min: 1, max: 2 }),
+).map(([lower, low, upper, high]) => ({
+  ...lower && { [lower]: low },
+  ...upper && { [upper]: high },
+}));
+
 const anyQuery: fc.Arbitrary<Query> = fc.tuple(fc.nat(1), fc.nat(2)).chain((
   [equal, width],
 ) =>
   fc.record({
     equals: tupleOf(equal),
     alternatives: fc.array(tupleOf(width), { minLength: 1, maxLength: 6 }),
-    start: fc.nat(1),
+    range: anyRange,
     reverse: fc.boolean(),
     offset: fc.nat(2),
     limit: fc.integer({ min: 1, max: 3 }),
   })
 );
+
+function isWithin(range: RangeBounds<number>, value: number): boolean {
+  const { gt = -1, start = 0, gte = start, end = 3, lt = end, lte = 2 } = range;
+  return value > gt && value >= gte && value < lt && value <= lte;
+}
 
 /** The keys of all matches, in the order of the query. */
 function matchesOf(records: Records, query: Query): string[] {
@@ -79,7 +99,9 @@ function matchesOf(records: Records, query: Query): string[] {
       [""],
     )
       .filter((tuple) => heads.includes(tuple.slice(0, length)))
-      .filter((tuple) => Number(tuple[length] ?? Infinity) >= query.start)
+      .filter((tuple) =>
+        length === FIELDS.length || isWithin(query.range, Number(tuple[length]))
+      )
       .map((tuple) => tuple.slice(length) + key)
   ).sort();
   if (query.reverse) ranks.reverse();
@@ -96,12 +118,12 @@ function expectedOf(records: Records, query: Query) {
     : { page };
 }
 
-function filterOf({ equals, alternatives, start }: Query) {
+function filterOf({ equals, alternatives, range }: Query) {
   const width = alternatives[0]!.length;
   return {
     ...equals.length > 0 && { equals },
     ...width > 0 && { anyOf: alternatives },
-    ...equals.length + width < FIELDS.length && { range: { start } },
+    ...equals.length + width < FIELDS.length && { range },
   };
 }
 

@@ -166,6 +166,7 @@ function randomFilter(random: Random, index: Index): Filter {
     const startsWith = [...start].slice(0, random.below(3)).join("");
     return { ...leading, startsWith };
   }
-  const range = random.pick([{}, { start }, { end }, { start, end }]);
-  return { ...leading, range };
+  const lower = random.pick([{}, { gt: start }, { gte: start }, { start }]);
+  const upper = random.pick([{}, { lt: end }, { lte: end }, { end }]);
+  return { ...leading, range: { ...lower, ...upper } };
 }

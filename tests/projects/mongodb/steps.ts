@@ -5,7 +5,11 @@
  * @module
  */
 
-import type { IndexOptions, IndexValue } from "../../../client/client.ts";
+import type {
+  IndexOptions,
+  IndexValue,
+  RangeBounds,
+} from "../../../client/client.ts";
 
 export type Value = IndexValue | null;
 export type Fields = Record<string, unknown>;
@@ -41,7 +45,7 @@ export const ARRAY_OF: Readonly<Record<string, string>> = {
 export type Filter =
   & { equals?: Value[]; anyOf?: Value[][] }
   & (
-    | { range?: { start?: IndexValue; end?: IndexValue }; startsWith?: never }
+    | { range?: RangeBounds<IndexValue>; startsWith?: never }
     | { startsWith: string; range?: never }
   );
 

@@ -12,6 +12,12 @@ import { ARRAY_OF, INDEXES, type Query, type Value } from "./steps.ts";
 /** MongoDB's types besides null, in dkv's order. */
 const TYPES = ["bool", "number", "string", "date", "binData", "objectId"];
 
+/** The bounds that have another name in MongoDB. */
+const OPERATORS: Readonly<Record<string, string>> = {
+  start: "$gte",
+  end: "$lt",
+};
+
 export function collationOf(name: string) {
   return INDEXES[name]!.ignoreCase
     ? { locale: "en", strength: 2 }
@@ -78,9 +84,12 @@ function conditionsOf({ index, filter }: Query): Document[] {
     ],
   }));
   const operators = {
-    ...binaryBoundsOf(range.start ?? range.end),
-    ...range.start !== undefined && { $gte: toBson(range.start) },
-    ...range.end !== undefined && { $lt: toBson(range.end) },
+    ...binaryBoundsOf(Object.values(range)[0]),
+    ...Object.fromEntries(
+      Object.entries(range).map((
+        [name, bound],
+      ) => [OPERATORS[name] ?? `$${name}`, toBson(bound)]),
+    ),
     ...startsWith !== undefined && {
       $regex: `^${RegExp.escape(startsWith).replaceAll("\0", "\\x00")}`,
       $options: ignoreCase ? "i" : "",

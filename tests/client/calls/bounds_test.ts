@@ -1,0 +1,66 @@
+/** What the bounds of a range become in the protocols. */
+
+import { assertEquals, assertThrows } from "@std/assert";
+import { DkvError } from "../../../base/errors.ts";
+import { toLatin1 } from "../../../base/latin1.ts";
+import type { RangeBounds } from "../../../client/calls/bounds.ts";
+import { Prefix } from "../../../client/calls/prefix.ts";
+import { toIndexRange } from "../../../client/operations/index_query.ts";
+import { rangesOf } from "../../../proto/formats/index_selection.ts";
+
+/** Each of these is directly followed by the next, or has no next key that is as short. */
+const BOUNDS = ["", "\0", "\0\0", "a", "a\0", "a\0\0", "a\x01", "b"];
+const KEYS = [...BOUNDS.slice(1), "a\0\0\0", "b\0", "c"];
+
+function* sidesOf(names: readonly string[]): Generator<RangeBounds<string>> {
+  yield {};
+  for (const name of names) for (const key of BOUNDS) yield { [name]: key };
+}
+
+/** The keys within the bounds, by the meaning of their names. */
+function expectedOf(range: RangeBounds<string>): string[] | "inverted" {
+  const { gt, start, gte = start, end, lt = end, lte } = range;
+  const lower = gt ?? gte ?? "", upper = lt ?? lte;
+  if (upper && upper < lower) return "inverted";
+  return KEYS.filter((key) =>
+    key >= lower && key !== gt && key <= (upper ?? key) && key !== lt
+  );
+}
+
+Deno.test("bounds of keys: each pair selects what it names, and nothing beyond the prefix", () => {
+  for (const prefix of ["", "p/"]) {
+    const outside = prefix === "" ? [] : ["p", "p.", "p0", "q"];
+    const stored = [...KEYS.map((key) => prefix + key), ...outside];
+    for (const lower of sidesOf(["gt", "gte", "start"])) {
+      for (const upper of sidesOf(["lt", "lte", "end"])) {
+        const range = { ...lower, ...upper };
+        const sent = new Prefix(prefix).range({ range });
+        const start = toLatin1(sent.start), end = toLatin1(sent.end) || "\xff";
+        const selected = start > end ? "inverted" : stored
+          .filter((key) => key >= start && key < end)
+          .map((key) => key.slice(prefix.length));
+        assertEquals(selected, expectedOf(range), JSON.stringify(range));
+      }
+    }
+  }
+});
+
+Deno.test("bounds of an index: gt and lte are invalid for a node that doesn't know them, and only they", () => {
+  const index = { prefix: "r/", name: "n", fields: ["n"] };
+  // Like dkv 0.3.0, this takes the texts of the bounds as values, and knows no further fields.
+  const readAsBefore = (range: RangeBounds<number>) => {
+    const { equals, start, end } = toIndexRange(
+      { index, range },
+      new Prefix(""),
+    );
+    return rangesOf({ equals, start, end }, index);
+  };
+  for (const range of [{ gt: 1 }, { lte: 2 }, { gte: 1, lte: 2 }]) {
+    const { code } = assertThrows(() => readAsBefore(range), DkvError);
+    assertEquals(code, "INDEX_INVALID");
+  }
+  assertEquals(
+    readAsBefore({ gte: 1, lt: 2 }),
+    readAsBefore({ start: 1, end: 2 }),
+  );
+});
