@@ -48,7 +48,7 @@ export function boundKinds(
   return { gt: kind, gte: kind, lt: kind, lte: kind, start: kind, end: kind };
 }
 
-/** @throws {TypeError} for an unknown option, a wrong kind, or two bounds for one side. @internal */
+/** @throws {TypeError} for an unknown or wrong option, or two bounds for one side. @internal */
 export function checkBounds(range: RangeBounds<unknown>, kinds: Kinds): void {
   checkOptions(range, kinds);
   intervalOf(range);

@@ -293,8 +293,8 @@ function encodeBounds(range: RangeBounds<FieldValue>): BoundTexts {
   const [lower, upper] = [start, end].map((value) =>
     value === undefined ? undefined : encodeFieldValue(value)
   );
-  // As with keys, an empty upper bound selects nothing, whatever the lower bound is. But a field can
-  // be an empty text, so `lte` finds that text, unless the range begins elsewhere.
+  // As with keys, an empty upper bound selects nothing, whatever the lower bound is. But a field
+  // can be an empty text, so `lte` finds that text, unless the range begins elsewhere.
   const findsEmptyText = includesEnd && (start === undefined || start === "");
   return end === "" && !findsEmptyText
     ? { start: upper, end: upper }

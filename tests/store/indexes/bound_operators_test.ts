@@ -1,4 +1,4 @@
-/** The bounds `$gt` and `$lte` of queries, in a view and in the log, before and after version 14. */
+/** The bounds `$gt` and `$lte` in a view and in the log, before and after version 14. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import fc from "fast-check";
