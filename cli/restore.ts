@@ -6,11 +6,12 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
-import { errorOfStep, hasCode } from "../base/errors.ts";
+import { DkvError, errorOfStep, hasCode } from "../base/errors.ts";
 import { MIB } from "../base/limits.ts";
 import { encode } from "../base/protobuf.ts";
 import { randomHex } from "../base/random.ts";
 import { counted, formatTime } from "../base/text.ts";
+import { hasVersion14 } from "../base/version.ts";
 import { Admin } from "../client/admin.ts";
 import { Users } from "../client/users.ts";
 import type { Backup } from "../cluster/backup/backup.ts";
@@ -77,6 +78,7 @@ export async function restore(cli: Restoring): Promise<void> {
       isUnverified,
       nowMs: await clusterMs(cli),
     });
+  if (whole.needsVersion14) await checkVersion14(cli);
   const backup = as === undefined
     ? whole
     : onlyDatabase(whole, { database: whole.databases[0]!, as });
@@ -245,6 +247,18 @@ function checkSelection(
 async function clusterMs(cli: Invocation): Promise<number> {
   await using client = await connect(cli, { ...PATIENT, shard: DEFAULT });
   return (await client.status()).timeMs;
+}
+
+/** @throws {DkvError} UPGRADE_REQUIRED if nodes of dkv 0.3.0 may be members of the cluster */
+async function checkVersion14(cli: Invocation): Promise<void> {
+  await using client = await connect(cli, { ...PATIENT, shard: DEFAULT });
+  const status = await client.status();
+  if (hasVersion14(status)) return;
+  throw new DkvError(
+    "UPGRADE_REQUIRED",
+    `The backup needs cluster version 14, but the cluster has ${status.clusterVersion}. Nothing was changed. ` +
+      "Upgrade all nodes, then run: dkv upgrade finalize",
+  );
 }
 
 /** Warns if `part`, which has one database of the backup `whole`, lacks users or roles. */

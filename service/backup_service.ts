@@ -18,7 +18,7 @@ import {
   childName,
   describe,
   encodeBackup,
-  FORMAT,
+  formatFor,
   type GroupName,
   groupNames,
   type SavedGroup,
@@ -76,6 +76,8 @@ export interface BackedUpCluster {
   /** Empty until the first leader has written the id. */
   id(): string;
   catalogue(): CatalogueReader;
+  /** The cluster version. No data that has reached this node is of a newer version. */
+  version(): number;
   /** The Unix time by the clocks of a majority. */
   wallMs(): number;
   /** True if the node of a member is running with that member's data directory. */
@@ -185,8 +187,9 @@ export class BackupService {
       );
     }
     const isIncremental = job.cursors.size > 0;
+    const format = this.#format;
     yield* encodeBackup({
-      format: FORMAT,
+      format,
       release: RELEASE,
       clusterId,
       wallTimeMs,
@@ -194,9 +197,30 @@ export class BackupService {
       isIncremental,
       round: job.round,
       hasDigest: job.hasDigest ?? false,
-    }, this.#sections(job));
+    }, this.#sectionsInFormat(format, job));
     if (job.hasGap) return;
     this.#sentMs[isIncremental ? "follow" : "full"] = performance.now();
+  }
+
+  get #format(): number {
+    return formatFor({ clusterVersion: this.#cluster.version() });
+  }
+
+  /** The header is written first, so an upgrade during the backup could make its format wrong. */
+  async *#sectionsInFormat(
+    format: number,
+    job: Job,
+  ): AsyncGenerator<BackupFrame> {
+    yield* this.#sections(job);
+    if (this.#format === format) return;
+    // After an error with this code, `dkv backup --follow` tries again.
+    throw new DkvError(
+      "NO_LEADER",
+      "The cluster version rose during the backup, which must begin again",
+      {
+        advice: "repeat the backup",
+      },
+    );
   }
 
   async *#sections(job: Job): AsyncGenerator<BackupFrame> {

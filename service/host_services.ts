@@ -52,7 +52,7 @@ export interface HostParts {
     DiskMaintenance,
     "hasHeadroom" | "writeRefusal" | "defragment"
   >;
-  readonly version: Pick<ClusterVersion, "finalize">;
+  readonly version: Pick<ClusterVersion, "current" | "finalize">;
   readonly verification: Pick<Verification, "request">;
   readonly splitPauses: Pick<Splits["pauses"], "ended">;
   readonly statusFacts: StatusFacts;
@@ -196,6 +196,7 @@ function backupsOf(
     cluster: {
       id: () => main.clusterId,
       catalogue: () => main.catalogue,
+      version: () => host.version.current,
       wallMs: () => main.wallMs,
       isUp: (member) => host.addresses.isUp(member),
       unavailableIn: (group) => host.redundancy.healthOf(group).unavailable,

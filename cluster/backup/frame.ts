@@ -37,17 +37,22 @@ import { joinBytes, toBuffer } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import { readPieces } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { RELEASE } from "../../base/version.ts";
+import { hasVersion14, RELEASE } from "../../base/version.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import type { Contents } from "../../store/key_index/key_census.ts";
 import type { PastSplit } from "../../store/rows.ts";
 
 /**
- * The format that this release writes. Every later format must keep the magic text, the
- * header frame and its field `format`, so that older releases can say why they can't read a backup.
+ * The newest format. Every later format must keep the magic text, the header frame and its field
+ * `format`, so that older releases can say why they can't read a backup.
  */
-export const FORMAT = 4;
+export const FORMAT = 5;
+/**
+ * The format of dkv 0.3.0. It has the same frames as format 5, but no index with a descending
+ * field. That release would restore such an index without an error, and with the wrong entries.
+ */
+export const FORMAT_OF_VERSION_13 = 4;
 /** The oldest format that this release reads. It also has rows for the entries of indexes. */
 export const FORMAT_MIN = 3;
 export const MAGIC: Uint8Array = new TextEncoder().encode("dkv backup\n");
@@ -64,6 +69,13 @@ const AT = { type: 0, length: 1, bodyCrc: 5, prefixCrc: 9 } as const;
  * its SHA-256 (`hasChecksum` in client/v3/snapshot). So a backup for etcdctl is padded.
  */
 const SECTOR_BYTES = 512;
+
+/** The format in which a cluster is backed up. */
+export function formatFor(
+  cluster: { readonly clusterVersion: number },
+): number {
+  return hasVersion14(cluster) ? FORMAT : FORMAT_OF_VERSION_13;
+}
 
 export interface Header {
   readonly format: number;

@@ -22,7 +22,7 @@ import {
   childName,
   describe,
   encodeBackup,
-  FORMAT,
+  formatFor,
   type GroupName,
   groupNames,
 } from "./frame.ts";
@@ -113,7 +113,7 @@ class Salvage {
       if (parent) this.#parents.set(name.group, this.#wanted.get(parent)!);
     }
     yield* encodeBackup({
-      format: FORMAT,
+      format: Math.max(...this.#nodes.map(formatFor)),
       release: RELEASE,
       clusterId: settings.state.clusterId,
       wallTimeMs: Math.max(...this.#nodes.map(({ writtenMs }) => writtenMs)),

@@ -9,7 +9,10 @@ import { existsSync } from "node:fs";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { readJson } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { checkDirectoryFormat } from "../../base/version.ts";
+import {
+  checkDirectoryFormat,
+  CLUSTER_VERSION_MAX,
+} from "../../base/version.ts";
 import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { corruptError, NodeDamageError } from "../disk/errors.ts";
 import { allSteps } from "../../base/scheduler.ts";
@@ -70,6 +73,8 @@ export class StoppedNode implements Disposable {
   readonly path: string;
   /** The member id of this data directory in the group `default`; empty if it is unknown. */
   readonly host: string;
+  /** The cluster version of this data directory; the newest version if it is unknown. */
+  readonly clusterVersion: number;
   /** The groups that have a SQLite file in this directory. */
   readonly groups: readonly GroupId[];
   readonly #options: StoppedNodeOptions;
@@ -103,6 +108,7 @@ export class StoppedNode implements Disposable {
       checkFileFormat(`${path}/${group}.db`, { readsWal: false });
     }
     this.host = identity?.memberId ?? "";
+    this.clusterVersion = identity?.format ?? CLUSTER_VERSION_MAX;
     // If the initial members are unknown, use a placeholder that no directory belongs to. The
     // available directories then never look like a majority, and the backup warns that writes may
     // be missing.

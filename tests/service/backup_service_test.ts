@@ -1,7 +1,8 @@
 /** From which replica a backup reads a group, and what the audit log says about backups. */
 
-import { assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
+import { isTransient } from "../../client/transport/retry.ts";
 import { describe } from "../../cluster/backup/frame.ts";
 import { FULL_BACKUP } from "../../cluster/backup/request.ts";
 import { Audit } from "../../service/audit.ts";
@@ -44,6 +45,7 @@ Deno.test("backup service: a node reads its own replica, unless that replica is 
       cluster: {
         id: () => "c",
         catalogue: () => admin.catalogue,
+        version: () => 14,
         wallMs: () => 1,
         isUp: () => true,
         unavailableIn: () => behind,
@@ -89,6 +91,7 @@ Deno.test("backup service: the audit log has no line for a backup that reads not
     cluster: {
       id: () => "c",
       catalogue: () => admin.catalogue,
+      version: () => 14,
       wallMs: () => 1,
       isUp: () => true,
       unavailableIn: () => [],
@@ -109,4 +112,33 @@ Deno.test("backup service: the audit log has no line for a backup that reads not
   hasLeader = true;
   await read("");
   assertEquals(lines, ["audit: read a backup done"]);
+});
+
+Deno.test("backup service: a backup fails if its format is outdated before it ends", async () => {
+  const { admin } = startSingle();
+  let version = 13;
+  async function* section() {
+    yield describe("warning", "This frame stands for a section");
+    version = 14;
+  }
+  const service = new BackupService({
+    nodeId: "n1",
+    admin,
+    cluster: {
+      id: () => "c",
+      catalogue: () => admin.catalogue,
+      version: () => version,
+      wallMs: () => 1,
+      isUp: () => true,
+      unavailableIn: () => [],
+      addressOf: () => "",
+    },
+    reader: { catchUp: () => admin.catchUp(), section },
+    relay: section,
+  });
+  const { signal } = new AbortController();
+  const read = () =>
+    Array.fromAsync(service.read(FULL_BACKUP, { ...CALL, signal }));
+  assert(isTransient(await assertRejects(read, DkvError)));
+  await read();
 });

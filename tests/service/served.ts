@@ -74,6 +74,7 @@ function backupsOf({ service, admin }: Services): BackupService {
     cluster: {
       id: unsupported,
       catalogue: unsupported,
+      version: unsupported,
       wallMs: unsupported,
       isUp: unsupported,
       unavailableIn: unsupported,
