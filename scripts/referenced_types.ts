@@ -8,6 +8,7 @@
 
 export type { ERROR_TABLE } from "../base/error_table.ts";
 export type {
+  CheckedField,
   CheckedIndex,
   CheckedIndexes,
   CheckedOptions,
@@ -15,6 +16,7 @@ export type {
   ElementOf,
   Equals,
   EqualsOption,
+  FieldPath,
   IndexedAs,
   IndexEquals,
   IndexValues,

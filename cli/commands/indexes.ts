@@ -91,7 +91,7 @@ const FLAGS = {
   ),
   to: valued("VALUE", "query, del: the end of that range, exclusive", valueOf),
   all: toggle("del: delete all records that are in the index"),
-  reverse: toggle("query: sort in descending order"),
+  reverse: toggle("query: reverse the index's order"),
   limit: number("query: stop after N results", { min: 1 }),
   count: toggle("query: print only the number of results"),
   "keys-only": toggle("query: omit values"),
@@ -119,6 +119,7 @@ export const index = command({
   about: "find JSON values by their fields",
   details: [
     "An index sorts the JSON objects below a prefix by some of their fields, such as email or profile.city. The store updates it with every write. create waits until the index is built; if a unique index finds duplicates, it fails and names them. list prints each index with its state and its number of entries.",
+    "A field with a minus sorts downwards: --fields=-score,at puts the best score first, and among equal scores the earliest. --from and --to still name the lower and the higher value.",
     "With --ignore-case, Amy and amy are the same value. --where deletedAt=null makes a partial index, which has only the records with that value; repeat it for more fields.",
     `In query, --equals selects by the first fields, --any-of by the next field, and then --starts-with, or --from and --to, by one more field. The records are sorted by the fields that follow --equals and --any-of, and then by key. null also finds the records that lack the field. A VALUE is JSON, such as 25 or '"25"', or a date in UTC, such as 2026-12-25T10:15:00Z; any other word is a text. The exit code is 1 if there is nothing to print.`,
     "With --all-tenants, one index covers the prefix in every tenant, and list shows it as */member/. Query it within one tenant, with --prefix acme/member/. If create or drop is interrupted, repeat it.",

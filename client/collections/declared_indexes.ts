@@ -10,6 +10,7 @@ import { DkvError, hasCode } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { LeftoverError } from "../../base/outcome.ts";
 import { delay } from "../../base/timer.ts";
+import { parseField, pathOfField } from "../../proto/formats/index_field.ts";
 import {
   type CallOptions,
   checkArgument,
@@ -130,7 +131,10 @@ export function declarationsOf(indexes: object): Declaration[] {
           `The index ${describe(name)} needs at least one field`,
         );
       }
-      for (const field of [...fields, ...Object.keys(where ?? {})]) {
+      const paths = fields.map((field) =>
+        typeof field === "string" ? pathOfField(parseField(field)) : field
+      );
+      for (const field of [...paths, ...Object.keys(where ?? {})]) {
         if (typeof field === "string" && !field.split(".").includes("")) {
           continue;
         }

@@ -35,8 +35,8 @@ export type IndexedAs<Value> = Value extends JsonDecimal
 /** The declaration of one index. */
 export interface IndexOptions {
   /**
-   * The fields by which the index sorts, as paths such as `"profile.city"`. Default: the name of
-   * the index is its only field.
+   * The fields by which the index sorts, as paths such as `"profile.city"`. A field with a minus,
+   * such as `"-score"`, sorts downwards. Default: the name of the index is its only field.
    */
   readonly fields?: readonly string[];
   /** No two records may have the same values in all these fields. Default: false. */
@@ -82,9 +82,10 @@ export type ValidIndexes<Output, Declared> = {
 export type CheckedIndex<Output, Name, Options> = Options extends
   { readonly fields: infer Fields extends readonly string[] } ? {
     readonly fields: Fields extends readonly [] ? "An index needs a field"
-      : { readonly [At in keyof Fields]: CheckedPath<Output, Fields[At]> };
+      : { readonly [At in keyof Fields]: CheckedField<Output, Fields[At]> };
   } & CheckedOptions<Output, Options>
-  : [ValueAt<Output, Name>] extends [never] ? CheckedPath<Output, Name>
+  : [ValueAt<Output, FieldPath<Name>>] extends [never]
+    ? CheckedField<Output, Name>
   : { readonly fields?: never } & CheckedOptions<Output, Options>;
 
 /** The options of a declaration besides its fields. */
@@ -98,6 +99,20 @@ export interface CheckedOptions<Output, Options>
     }
     : IndexOptions["where"];
 }
+
+/**
+ * The path of an index's field: `"score"` for the descending field `"-score"`. The field
+ * `".-score"` sorts upwards by a property whose name begins with a minus.
+ */
+export type FieldPath<Field> = Field extends `-${infer Path}` ? Path
+  : Field extends `.-${infer Rest}` ? `-${Rest}`
+  : Field;
+
+/** Like {@linkcode CheckedPath}, for a field that may have a direction. */
+export type CheckedField<Output, Field> =
+  [ValueAt<Output, FieldPath<Field>>] extends [never]
+    ? CheckedPath<Output, FieldPath<Field>>
+    : Field;
 
 /** `Path` if an index can sort by that field of `Output`; otherwise a sentence that says so. */
 export type CheckedPath<Output, Path> = [ValueAt<Output, Path>] extends [never]
@@ -158,10 +173,10 @@ export type IndexValues<Output, Declared, Name> = Name extends keyof Declared
   ? Declared[Name] extends
     { readonly fields: infer Fields extends readonly string[] } ? {
       -readonly [At in keyof Fields]:
-        | QueryValue<Output, Fields[At]>
+        | QueryValue<Output, FieldPath<Fields[At]>>
         | (At extends "0" ? never : null);
     }
-  : [QueryValue<Output, Name>]
+  : [QueryValue<Output, FieldPath<Name>>]
   : [QueryValue<Output, Name>];
 
 /**

@@ -17,6 +17,7 @@ import {
   wrapBounds,
 } from "../../proto/formats/index_bounds.ts";
 import { isSameIndex } from "../../proto/formats/index_definition.ts";
+import { parseField } from "../../proto/formats/index_field.ts";
 import { IndexSelection } from "../../proto/formats/index_selection.ts";
 import { encodeValue } from "../../proto/formats/index_value.ts";
 import {
@@ -59,8 +60,9 @@ export interface IndexDefinition {
   /** Any text that isn't empty. */
   readonly name: string;
   /**
-   * Paths into the value, such as `email` or `profile.city`. A new index has its name as its only
-   * field by default. Elsewhere, leave them out to mean the only index with this prefix and name.
+   * Paths into the value, such as `email` or `profile.city`. A field with a minus, such as
+   * `-score`, sorts downwards. A new index has its name as its only field by default. Elsewhere,
+   * leave them out to mean the only index with this prefix and name.
    */
   readonly fields?: readonly string[] | undefined;
   /** No two records may have the same values. Default: false. */
@@ -236,7 +238,7 @@ export function toIndex(index: IndexDefinition, prefix: Prefix): api.Index {
   return {
     prefix: nameOf(prefix.add(index.prefix)),
     name,
-    fields,
+    fields: fields.map(parseField),
     unique,
     ignoreCase: ignoreCase || undefined,
     where: where && Object.entries(where).map(([field, value]) => (

@@ -24,12 +24,14 @@ import type { Key } from "../../base/latin1.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { type Meter, WORK } from "../../base/work.ts";
-import { isNullAt, valueEnd } from "./index_value.ts";
+import { isDescending, pathOfField } from "./index_field.ts";
+import { invertBytes, isNullAt, valueEnd } from "./index_value.ts";
 import { countParts, parseExactly } from "./json_text.ts";
 import {
   type Collation,
   encodeField,
   type EntryRules,
+  type FieldValues,
   type PropertyPath,
   RecordFields,
 } from "./record_fields.ts";
@@ -74,7 +76,8 @@ export function rulesOf(
   { fields, ignoreCase = false, where = [] }: IndexShape,
 ): EntryRules {
   return {
-    paths: fields.map((field) => field.split(".")),
+    paths: fields.map((field) => pathOfField(field).split(".")),
+    descending: fields.map(isDescending),
     ignoreCase,
     conditions: where.map(({ field, equals }) => ({
       path: field.split("."),
@@ -114,7 +117,7 @@ function* tuplesByRules(
   record: RecordFields,
   rules: EntryRules,
 ): Steps<Tuples> {
-  const { paths, conditions } = rules;
+  const { paths, descending, conditions } = rules;
   for (const condition of conditions) {
     if (!(yield* record.meets(condition))) return NO_TUPLES;
   }
@@ -126,10 +129,11 @@ function* tuplesByRules(
   for (let at = 0; at < paths.length; at++) {
     const path = paths[at]!;
     const scalar = record.scalarAt(path, rules);
-    const found = scalar === undefined
+    let found = scalar === undefined
       ? yield* record.valuesAt(path, rules)
       : scalar;
     if (found === null) return notIndexable(path);
+    if (descending[at]) found = yield* invertValues(found, record);
     if (typeof found === "string") {
       if (elements === undefined) before += found;
       else after += found;
@@ -153,6 +157,21 @@ function* tuplesByRules(
     }
   }
   return tuples;
+}
+
+/** The values of a descending field. The values of an array are again sorted by their bytes. */
+function* invertValues(
+  values: NonNullable<FieldValues>,
+  record: RecordFields,
+): Steps<NonNullable<FieldValues>> {
+  const inverted: string[] = [];
+  for (const value of typeof values === "string" ? [values] : values) {
+    // A value that is too long can have megabytes, and only its length is used, for the error.
+    const fits = value.length <= CLIENT_LIMITS.indexTupleBytesMax;
+    if (fits && record.meter(value.length * WORK.encodedByte)) yield;
+    inverted.push(fits ? invertBytes(value) : value);
+  }
+  return typeof values === "string" ? inverted[0]! : inverted.reverse();
 }
 
 export function isUnindexable(tuples: Tuples): tuples is Unindexable {

@@ -41,7 +41,8 @@ import {
   shortened,
   tuplesOf,
 } from "./index_entry.ts";
-import { textPrefixOf, typeRangeOf } from "./index_value.ts";
+import { isDescending } from "./index_field.ts";
+import { extremesOfType, invertBytes, textPrefixOf } from "./index_value.ts";
 import type { EntryRules } from "./record_fields.ts";
 
 /**
@@ -60,6 +61,18 @@ interface StoredRecord {
   readonly key: Key;
   readonly value: Uint8Array;
 }
+
+/**
+ * The values at one end of a range: those whose encoding begins with `prefix`. If the prefix is a
+ * whole value, that is only this value, because an encoded value shows where it ends.
+ */
+interface Edge {
+  readonly prefix: string;
+  readonly isIncluded: boolean;
+}
+
+/** Both ends of a range, in the order of their bytes. */
+type Edges = readonly [Edge, Edge];
 
 /** The parameters of the hash function FNV-1a with 32 bits. */
 const FNV = { offset: 0x811c9dc5, prime: 0x01000193 };
@@ -113,8 +126,8 @@ export class IndexSelection {
       ]);
     const own = checksumFor(reverse);
     this.isTurned = cursor !== "" && !cursor.startsWith(own) &&
-      !cursor.startsWith(inverted(own));
-    this.checksum = this.isTurned ? inverted(checksumFor(!reverse)) : own;
+      !cursor.startsWith(invertBytes(own));
+    this.checksum = this.isTurned ? invertBytes(checksumFor(!reverse)) : own;
   }
 
   /** True if a record belongs at its highest matching rank, and not at its lowest. */
@@ -181,7 +194,7 @@ export function gapOfCursor(
   if (cursor === "") return null;
   const { checksum, reverse } = selection;
   const hasSameDirection = cursor.startsWith(checksum);
-  if (hasSameDirection || cursor.startsWith(inverted(checksum))) {
+  if (hasSameDirection || cursor.startsWith(invertBytes(checksum))) {
     const rank = cursor.slice(checksum.length);
     const isBelowRecord = reverse === hasSameDirection;
     return isBelowRecord ? rank : `${rank}\0`;
@@ -244,29 +257,38 @@ export function rangesOf(filter: Filter, index: IndexShape): SelectedRange[] {
   if (characters > 2 * CLIENT_LIMITS.indexQueryBytesMax) {
     throw tooLarge(characters);
   }
-  const bounds = boundsOf(filter, index);
+  const edges = edgesOf(filter, index);
   const alternatives = alternativesOf(filter);
-  const used = filter.equals.length + (alternatives[0]?.length ?? 0) +
-    (bounds === null ? 0 : 1);
+  const headFields = filter.equals.length + (alternatives[0]?.length ?? 0);
+  const used = headFields + (edges === null ? 0 : 1);
   if (used > index.fields.length) {
     const { length } = index.fields, names = index.fields.join(", ");
     throw invalid(
       `The query has values for ${used} fields, but the index has only ${length}: ${names}`,
     );
   }
+  const descending = index.fields.map(isDescending);
+  const bounds = edges &&
+    rangeBetween(descending[headFields] ? mirrored(edges) : edges);
   let encodedBytes = 0;
-  const encode = (texts: readonly string[]) => {
-    const encoded = texts.map((text) => encodeQueryValue(text, index)).join("");
+  const encode = (texts: readonly string[], firstField: number) => {
+    const encoded = texts.map((text, at) => {
+      const value = encodeQueryValue(text, index);
+      return descending[firstField + at] ? invertBytes(value) : value;
+    }).join("");
     encodedBytes += encoded.length;
     if (encodedBytes > CLIENT_LIMITS.indexQueryBytesMax) {
       throw tooLarge(encodedBytes);
     }
     return encoded;
   };
-  const common = encode(filter.equals);
+  const common = encode(filter.equals, 0);
+  const distinct = new Set(
+    alternatives.map((texts) => encode(texts, filter.equals.length)),
+  );
 
   let bytes = 0;
-  return [...new Set(alternatives.map(encode))].sort().map((alternative) => {
+  return [...distinct].sort().map((alternative) => {
     const head = common + alternative;
     const range = bounds === null
       ? { head, start: head, end: prefixEnd(head) || "\xff" }
@@ -315,29 +337,31 @@ function alternativesOf({ anyOf }: Filter): (readonly string[])[] {
 }
 
 /**
- * The bounds of the last field that a filter names; null if it has none. A range with one bound
- * ends where the values of that bound's type end, so that "from 10" finds no texts.
+ * The lowest and the highest values of the last field that a filter names; null if it has no
+ * bounds. A range with one bound ends where the values of that bound's type end, so that "from 10"
+ * finds no texts.
  */
-function boundsOf(
+function edgesOf(
   { start, end, excludesStart, includesEnd, startsWith }: Filter,
   index: IndexShape,
-): PositionRange | null {
+): Edges | null {
   const hasBound = start !== undefined || end !== undefined;
   if (startsWith !== undefined) {
     if (hasBound) throw invalid("A query has a range or a prefix, not both");
     const prefix = textPrefixOf(encodeQueryValue(startsWith, index));
-    if (prefix !== null) return { start: prefix, end: prefixEnd(prefix) };
-    throw invalid(
-      `The prefix of a query must be a text, not ${shortened(startsWith)}`,
-    );
+    if (prefix === null) {
+      throw invalid(
+        `The prefix of a query must be a text, not ${shortened(startsWith)}`,
+      );
+    }
+    const texts = { prefix, isIncluded: true };
+    return [texts, texts];
   }
   if (!hasBound) return null;
   const [lower, upper] = [start, end].map((text) =>
     text === undefined ? undefined : encodeQueryValue(text, index)
   );
-  const type = typeRangeOf(lower ?? upper!);
-  const bounds = { start: lower ?? type.start, end: upper ?? type.end };
-  if (bounds.start > bounds.end) {
+  if (lower !== undefined && upper !== undefined && lower > upper) {
     throw new DkvError(
       "RANGE_INVERTED",
       `The range ends at ${shortened(end!)}, before its start ${
@@ -345,12 +369,31 @@ function boundsOf(
       }`,
     );
   }
-  // An encoded value shows where it ends, so only the positions of that value begin with it.
-  if (excludesStart) bounds.start = prefixEnd(bounds.start);
-  if (includesEnd) bounds.end = prefixEnd(bounds.end);
+  const { lowest, highest } = extremesOfType(lower ?? upper!);
+  return [
+    { prefix: lower ?? lowest, isIncluded: !excludesStart },
+    {
+      prefix: upper ?? highest,
+      isIncluded: upper === undefined || includesEnd === true,
+    },
+  ];
+}
+
+/** The edges of the same values in a descending field, where the highest value comes first. */
+function mirrored([lowest, highest]: Edges): Edges {
+  const invert = (edge: Edge) => ({
+    ...edge,
+    prefix: invertBytes(edge.prefix),
+  });
+  return [invert(highest), invert(lowest)];
+}
+
+/** The positions between two edges, without their head. */
+function rangeBetween([first, last]: Edges): PositionRange {
+  const start = first.isIncluded ? first.prefix : prefixEnd(first.prefix);
+  const end = last.isIncluded ? prefixEnd(last.prefix) : last.prefix;
   // "Above 5 and below 5" is empty, like "from 5 and below 5".
-  if (bounds.end < bounds.start) bounds.end = bounds.start;
-  return bounds;
+  return { start, end: end < start ? start : end };
 }
 
 /** Four bytes that depend on all parts, and on where each part ends. */
@@ -364,11 +407,6 @@ export function checksumOf(parts: readonly string[]): string {
   }
   const byte = (shift: number) => hash >>> shift & 0xff;
   return String.fromCharCode(byte(24), byte(16), byte(8), byte(0));
-}
-
-function inverted(checksum: string): string {
-  const bytes = Array.from(checksum, (byte) => byte.charCodeAt(0) ^ 0xff);
-  return String.fromCharCode(...bytes);
 }
 
 function invalid(text: string): DkvError {

@@ -13,10 +13,14 @@
  *   ObjectId  U  escaped bytes, 00
  * ```
  *
+ * In a descending field, all bits of a value are inverted. That reverses the order exactly, because
+ * no encoded value is the beginning of another one. The byte for the type then has its highest bit
+ * set, so a value shows its own direction.
+ *
  * @module
  */
 
-import { toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { isBytes, isDate } from "../../base/realms.ts";
 import { isPlainObject } from "./extended_json.ts";
@@ -72,25 +76,43 @@ export function encodeValue(json: unknown): string | null {
   }
 }
 
-/** The offset after the encoded value that begins at `start`. */
+/** Inverts all bits. For an encoded value, the result is its encoding in a descending field. */
+export function invertBytes(bytes: string): string {
+  return toLatin1(fromLatin1(bytes).map((byte) => byte ^ 0xff));
+}
+
+/** The offset after the encoded value that begins at `start`, in a field of either direction. */
 export function valueEnd(encoded: string, start: number): number {
-  switch (encoded[start]) {
+  const mask = maskAt(encoded, start);
+  switch (typeAt(encoded, start)) {
     case NULL:
       return start + 1;
     case BOOLEAN:
       return start + 2;
     case NUMBER:
     case DATE: {
-      const isNegative = encoded.charCodeAt(start + 1) < ZERO >> 8;
-      return after(encoded, isNegative ? "\xff" : "\0", start + 3);
+      const isNegative = (encoded.charCodeAt(start + 1) ^ mask) < ZERO >> 8;
+      return after(encoded, (isNegative ? 0xff : 0) ^ mask, start + 3);
     }
     default:
-      return after(encoded, "\0", start + 1);
+      // The byte 00 ends the value, or in a descending field, the byte ff.
+      return after(encoded, mask, start + 1);
   }
 }
 
 export function isNullAt(encoded: string, start: number): boolean {
-  return encoded[start] === NULL;
+  return typeAt(encoded, start) === NULL;
+}
+
+/** The bits that are inverted in each byte of the value that begins at `start`: all or none. */
+function maskAt(encoded: string, start: number): number {
+  return encoded.charCodeAt(start) >= 0x80 ? 0xff : 0;
+}
+
+function typeAt(encoded: string, start: number): string {
+  return String.fromCharCode(
+    encoded.charCodeAt(start) ^ maskAt(encoded, start),
+  );
 }
 
 /** What the encodings of all texts that begin with an encoded text share; null for other types. */
@@ -98,15 +120,14 @@ export function textPrefixOf(encoded: string): string | null {
   return encoded[0] === TEXT ? encoded.slice(0, -1) : null;
 }
 
-/** The bounds of all encoded values that have the same type as `encoded`. `end` is exclusive. */
-export function typeRangeOf(encoded: string): { start: string; end: string } {
-  return {
-    // NaN is not less than any number.
-    start: encoded[0] === NUMBER && encoded !== NUMBER + NOT_A_NUMBER
-      ? NUMBER + MINUS_INFINITY
-      : encoded[0]!,
-    end: String.fromCharCode(encoded.charCodeAt(0) + 1),
-  };
+/** What the lowest and the highest encoded values with the type of `encoded` begin with. */
+export function extremesOfType(
+  encoded: string,
+): { lowest: string; highest: string } {
+  const type = encoded[0]!;
+  // NaN is not less than any number.
+  const skipsNan = type === NUMBER && encoded !== NUMBER + NOT_A_NUMBER;
+  return { lowest: skipsNan ? NUMBER + MINUS_INFINITY : type, highest: type };
 }
 
 /**
@@ -216,7 +237,8 @@ function utf8Of(text: string): string {
   return bytes;
 }
 
-/** The offset after the next `terminator`; the end of the string if there is none. */
-function after(encoded: string, terminator: string, from: number): number {
-  return encoded.indexOf(terminator, from) + 1 || encoded.length;
+/** The offset after the next byte `terminator`; the end of the string if there is none. */
+function after(encoded: string, terminator: number, from: number): number {
+  return encoded.indexOf(String.fromCharCode(terminator), from) + 1 ||
+    encoded.length;
 }

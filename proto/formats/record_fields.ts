@@ -35,6 +35,8 @@ export type PropertyPath = readonly string[];
 /** What one index asks of a record. */
 export interface EntryRules {
   readonly paths: readonly PropertyPath[];
+  /** For each of `paths`, true if the field sorts downwards. */
+  readonly descending: readonly boolean[];
   readonly ignoreCase: boolean;
   readonly conditions: readonly Condition[];
 }
@@ -53,7 +55,7 @@ export interface Collation {
  * The encoded value at a path, or the sorted and distinct values if the path leads through an
  * array. Null if a value can't be indexed.
  */
-type FieldValues = string | readonly string[] | null;
+export type FieldValues = string | readonly string[] | null;
 
 /** The values at one path of a record, with cached results that all indexes share. */
 interface Column {

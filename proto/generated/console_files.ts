@@ -255,6 +255,7 @@ import proto_formats_heartbeat_ts from "../../proto/formats/heartbeat.ts" with {
 import proto_formats_index_bounds_ts from "../../proto/formats/index_bounds.ts" with { type: "text" };
 import proto_formats_index_definition_ts from "../../proto/formats/index_definition.ts" with { type: "text" };
 import proto_formats_index_entry_ts from "../../proto/formats/index_entry.ts" with { type: "text" };
+import proto_formats_index_field_ts from "../../proto/formats/index_field.ts" with { type: "text" };
 import proto_formats_index_selection_ts from "../../proto/formats/index_selection.ts" with { type: "text" };
 import proto_formats_index_text_ts from "../../proto/formats/index_text.ts" with { type: "text" };
 import proto_formats_index_value_ts from "../../proto/formats/index_value.ts" with { type: "text" };
@@ -520,6 +521,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/index_bounds.ts": proto_formats_index_bounds_ts,
   "proto/formats/index_definition.ts": proto_formats_index_definition_ts,
   "proto/formats/index_entry.ts": proto_formats_index_entry_ts,
+  "proto/formats/index_field.ts": proto_formats_index_field_ts,
   "proto/formats/index_selection.ts": proto_formats_index_selection_ts,
   "proto/formats/index_text.ts": proto_formats_index_text_ts,
   "proto/formats/index_value.ts": proto_formats_index_value_ts,

@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "cfc47ae9ad6685700e7062eac7d075d50296ecf0a894573acd66c2d1401af64a";
+export const SOURCES_HASH: string = "d3e0ce7a94d05f253efc38422794107ecf775aabe39148ab03361a9da4c01f60";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -2404,7 +2404,9 @@ export interface Index {
   readonly name: string;
   /**
    * Paths into the value, such as `email` or `profile.city`. Entries sort by the first field, then
-   * by the next, and last by their key.
+   * by the next, and last by their key. A field with the suffix `..desc`, such as `score..desc`,
+   * sorts downwards; the client library writes it as `-score`. Before cluster version 14, creating
+   * such an index fails with UPGRADE_REQUIRED.
    */
   readonly fields: readonly (string)[];
   /** Refuse a write after which two records have the same values, unless one of these is null. */
@@ -2767,7 +2769,7 @@ export interface QueryRequest {
    * 1000 records and 512 KiB, unless its only record is larger.
    */
   readonly limit: number;
-  /** Return the records in descending order. */
+  /** Return the records in the opposite of the index's order. */
   readonly reverse: boolean;
   /**
    * Begin after this position, which an earlier response has returned; empty for the first page. A

@@ -20,6 +20,7 @@ import { printable, shortened } from "../../base/text.ts";
 import { parseDenoKvText } from "../../proto/formats/denokv_key_text.ts";
 import { parseEntryKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvParts } from "../../proto/formats/folder.ts";
+import { fieldText } from "../../proto/formats/index_field.ts";
 import { conditionText } from "../../proto/formats/index_text.ts";
 import { inTenant, isDeclaration } from "../../proto/formats/tenant.ts";
 import type { Bytes, ShownEntry } from "./api.ts";
@@ -188,7 +189,7 @@ export function indexCommand(
   return commandText("index", [verb, name], {
     prefix: keyWord(isDeclared ? inTenant(prefix, "") : prefix),
     "all-tenants": isDeclared,
-    fields: fields.join(),
+    fields: fields.map(fieldText).join(),
     unique,
     "ignore-case": ignoreCase,
     where: where.map(conditionText),

@@ -13,9 +13,18 @@ import {
 } from "../../client/operations/index_query.ts";
 import { Prefix } from "../../client/calls/prefix.ts";
 import { decodeExtendedJson } from "../../proto/formats/extended_json.ts";
+import { fieldText, isDescending } from "../../proto/formats/index_field.ts";
 import { typedValueJson } from "../../proto/formats/index_text.ts";
 
 export type Index = ReturnType<typeof toIndex>;
+
+/** How the values of a column are sorted. */
+export type Order = "ascending" | "descending";
+
+/** The order in which an index has the values of a field. */
+export function orderOf(field: string): Order {
+  return isDescending(field) ? "descending" : "ascending";
+}
 
 /** Parses a value that the user typed. The library checks later that it is a `FieldValue`. */
 export function typedValue(word: string): FieldValue {
@@ -27,7 +36,7 @@ export function fromDefinition(definition: IndexDefinition): Index {
 }
 
 export function toDefinition(
-  { prefix, where = [], ...rest }: Index,
+  { prefix, fields, where = [], ...rest }: Index,
 ): IndexDefinition {
   const values = new Map(
     where.map(({ field, equals }) => [field, typedValue(equals)]),
@@ -38,6 +47,7 @@ export function toDefinition(
   return {
     ...rest,
     prefix: fromLatin1(prefix),
+    fields: fields.map(fieldText),
     where: Object.fromEntries(values),
   };
 }

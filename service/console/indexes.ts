@@ -12,6 +12,11 @@ import { formatCount } from "../../base/text.ts";
 import type { DatabaseInfo } from "../../client/databases/databases.ts";
 import type { IndexInfo } from "../../client/indexes/indexes.ts";
 import {
+  fieldText,
+  parseField,
+  pathOfField,
+} from "../../proto/formats/index_field.ts";
+import {
   optionTexts,
   stateText,
   typedCondition,
@@ -25,7 +30,13 @@ import {
 import { type Action, actionButton, type Answers } from "./action.ts";
 import { type Bytes, node } from "./api.ts";
 import { bytesOf, indexCommand, keyText, keyView, lineOf } from "./display.ts";
-import { fromDefinition, type Index, toDefinition } from "./index_form.ts";
+import {
+  fromDefinition,
+  type Index,
+  type Order,
+  orderOf,
+  toDefinition,
+} from "./index_form.ts";
 import { currentPlace, href, selectionHref } from "./location.ts";
 import { QueryCard } from "./query.ts";
 import type { Sorting } from "./records.ts";
@@ -62,7 +73,7 @@ function idOf(index: Index): Bytes {
 }
 
 /** The URL of a new query of the index with this id; without an id, of the open folder. */
-function queryHref(index?: Bytes, order?: "ascending"): string {
+function queryHref(index?: Bytes, order?: Order): string {
   const { prefix, search, folder } = currentPlace().parameters;
   return href("keys", { prefix, search, folder, index, order });
 }
@@ -109,9 +120,12 @@ export function sortableColumns(
     state === "ready" && index.prefix === prefix && where === undefined
   );
   return new Map(
-    usable.map((
-      { index },
-    ) => [index.fields[0]!, { href: queryHref(idOf(index), "ascending") }]),
+    usable.map(({ index }) => {
+      const first = index.fields[0]!;
+      return [pathOfField(first), {
+        href: queryHref(idOf(index), orderOf(first)),
+      }];
+    }),
   );
 }
 
@@ -185,7 +199,7 @@ function rowOf(info: ListedIndex, database: DatabaseInfo): ComponentChildren[] {
   return [
     [keyView(shownPath(index.prefix)), " ", hasQuery ? link : index.name],
     [
-      code(null, index.fields.join(", ")),
+      code(null, index.fields.map(fieldText).join(", ")),
       options.map((text) => [" ", badge(text)]),
     ],
     badge(stateText(info), TONES[state]),
@@ -204,7 +218,7 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
     prefix: (answer("In every tenant") === "yes" ? EVERY_TENANT : "") +
       bytesOf(answer("Prefix")),
     name: answer("Name"),
-    fields: typedFields(answer("Fields") || answer("Name")),
+    fields: typedFields(answer("Fields") || answer("Name")).map(parseField),
     unique: answer("Unique") === "yes",
     ignoreCase: answer("Ignore case") === "yes" || undefined,
     where: conditionsOf(answer).filter((condition) => condition !== null),
@@ -213,7 +227,7 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
     title: "New index",
     verb: "Create",
     about:
-      "An index finds and sorts JSON records by their fields. Separate several fields with commas, as in customer, address.city. If you enter no fields, the name of the index is its field. To index only some records, enter conditions such as deletedAt=null, one per line; a record must meet them all. For an index in every tenant, leave the tenant out of the prefix: member/ then covers acme/member/ and so on. Programs can keep writing while the index is built.",
+      "An index finds and sorts JSON records by their fields. Separate several fields with commas, as in customer, address.city. A field with a minus, such as -score, sorts downwards. If you enter no fields, the name of the index is its field. To index only some records, enter conditions such as deletedAt=null, one per line; a record must meet them all. For an index in every tenant, leave the tenant out of the prefix: member/ then covers acme/member/ and so on. Programs can keep writing while the index is built.",
     questions: [
       {
         name: "Prefix",

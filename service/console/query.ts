@@ -11,10 +11,17 @@ import { fromLatin1 } from "../../base/latin1.ts";
 import { counted } from "../../base/text.ts";
 import type { IndexFilter } from "../../client/operations/index_query.ts";
 import { LowLevel } from "../../client/low_level.ts";
+import { pathOfField } from "../../proto/formats/index_field.ts";
 import { type Action, actionButton, commandLine } from "./action.ts";
 import { node } from "./api.ts";
 import { bytesOf, indexCommand, keyView } from "./display.ts";
-import { type Index, toDefinition, typedValue } from "./index_form.ts";
+import {
+  type Index,
+  type Order,
+  orderOf,
+  toDefinition,
+  typedValue,
+} from "./index_form.ts";
 import { href, hrefWith, type Parameters, selectionHref } from "./location.ts";
 import {
   entryRow,
@@ -51,6 +58,8 @@ const {
 const HINT =
   `Fill in the boxes from left to right. "Next field" means the first field of the index for which no earlier box has a value. Type 25 for a number, "25" for a text, and 2026-12-25T10:15:00Z for a date. Ordinary words need no quotes. null also finds the records that lack the field.`;
 
+const ORDERS: readonly Order[] = ["ascending", "descending"];
+
 export interface QueryProps extends PageProps {
   readonly index: Index;
   /** The columns that any index of these records can sort. */
@@ -85,7 +94,7 @@ function wordsOf({ index, parameters }: QueryProps): Words {
 function filterOf(props: QueryProps): IndexFilter {
   const { equals, "any-of": anyOf, "starts-with": startsWith, from, to } =
     wordsOf(props);
-  const skipped = props.index.fields[equals.indexOf("")];
+  const skipped = props.index.fields.map(pathOfField)[equals.indexOf("")];
   if (skipped !== undefined) {
     throw new Error(
       `Enter a value for ${skipped}, too. The index sorts by ${skipped} first, so a query can't skip that field.`,
@@ -107,22 +116,35 @@ function hasFilter(words: Words): boolean {
 }
 
 /**
+ * The field that sorts the table, which follows the fields of "equals" and "is one of"; undefined
+ * if the keys do. The order in the URL and in the form is the order of that column's values.
+ */
+function sortOf(
+  props: QueryProps,
+): { field: string | undefined; order: Order; reverse: boolean } {
+  const words = wordsOf(props);
+  const selecting = words.equals.length + Math.min(1, words["any-of"].length);
+  const field = props.index.fields[selecting];
+  const inIndex = field === undefined ? "ascending" : orderOf(field);
+  const order = ORDERS.find((order) => order === props.parameters["order"]) ??
+    inIndex;
+  return { field, order, reverse: order !== inIndex };
+}
+
+/**
  * A click on the column that sorts the table reverses the order. Other indexes are offered only if
  * they have the same records.
  */
 function querySorting(props: QueryProps): Sorting {
-  const { index, parameters, sortable } = props;
+  const { index, sortable } = props;
   const words = wordsOf(props);
   const sorting = new Map(hasFilter(words) || index.where ? [] : sortable);
-  // The fields of "equals" and "is one of" only select. The field after them sorts.
-  const selecting = words.equals.length + Math.min(1, words["any-of"].length);
-  const field = index.fields[selecting];
+  const { field, order } = sortOf(props);
   if (field === undefined) return sorting;
-  const isReversed = parameters["order"] === "descending";
-  return sorting.set(field, {
-    order: isReversed ? "descending" : "ascending",
+  return sorting.set(pathOfField(field), {
+    order,
     href: hrefWith({
-      order: isReversed ? "ascending" : "descending",
+      order: order === "descending" ? "ascending" : "descending",
       start: undefined,
     }),
   });
@@ -132,7 +154,7 @@ export function QueryCard(props: QueryProps): VNode {
   const { index, database: { name: database }, isStale, parameters } = props;
   const { start = "", order } = parameters;
   const words = wordsOf(props);
-  const reverse = order === "descending";
+  const { reverse } = sortOf(props);
   const page = useLoad(async (signal) => {
     const { indexes } = new LowLevel(await node.client(database));
     const { entries, cursor } = await indexes.page(toDefinition(index), {
@@ -201,16 +223,16 @@ function QueryForm({ index, parameters }: QueryProps): VNode {
   const field = (title: string, control: VNode) =>
     div({ class: "field" }, labeled(title, control));
   const lines = { rows: 1, placeholder: "one per line" };
-  const orders = ["ascending", "descending"].map((text) => {
+  const orders = ["", ...ORDERS].map((value) => {
     const state = {
-      value: text,
-      defaultSelected: text === parameters["order"],
+      value,
+      defaultSelected: value === (parameters["order"] ?? ""),
     };
-    return option(state, text);
+    return option(state, value || "as in the index");
   });
   return form(
     { class: "bar fields query", onSubmit, ref },
-    index.fields.map((path, at) =>
+    index.fields.map(pathOfField).map((path, at) =>
       field(`${path} equals`, input(shared(`equals${at}`)))
     ),
     field("Next field is one of", textarea({ ...shared("anyOf"), ...lines })),

@@ -18,6 +18,7 @@ import {
   tuplesOf,
   type Unindexable,
 } from "../../proto/formats/index_entry.ts";
+import { fieldText } from "../../proto/formats/index_field.ts";
 import { optionTexts } from "../../proto/formats/index_text.ts";
 import { valueEnd } from "../../proto/formats/index_value.ts";
 import type { EntryRules } from "../../proto/formats/record_fields.ts";
@@ -205,7 +206,8 @@ export function describeIndex(
  * a program may define an index differently under one name.
  */
 export function describeDefinition(index: Index): string {
-  const fields = index.fields.join(", "), options = optionTexts(index);
+  const fields = index.fields.map(fieldText).join(", ");
+  const options = optionTexts(index);
   return options.length === 0 ? fields : `${fields} (${options.join(", ")})`;
 }
 

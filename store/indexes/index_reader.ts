@@ -9,6 +9,7 @@ import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { isSameIndex } from "../../proto/formats/index_definition.ts";
+import { fieldText } from "../../proto/formats/index_field.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
 import {
   readStoredIndex,
@@ -190,7 +191,7 @@ function describeFields(
   for (const { field, equals } of where) {
     options.push(`where ${field}=${equals}`);
   }
-  return `${fields.join()} (${options.join(", ")})`;
+  return `${fields.map(fieldText).join()} (${options.join(", ")})`;
 }
 
 function describeNamesakes(namesakes: readonly StoredIndex[]): string {

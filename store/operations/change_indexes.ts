@@ -7,9 +7,11 @@
 import { utf8Bytes } from "../../base/bytes.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { hasVersion14 } from "../../base/version.ts";
 import { WORK } from "../../base/work.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { rulesOf } from "../../proto/formats/index_entry.ts";
+import { isDescending, pathOfField } from "../../proto/formats/index_field.ts";
 import type { AdvanceIndexes } from "../../proto/generated/entry.ts";
 import type {
   CreateIndexesRequest,
@@ -108,6 +110,26 @@ export const ADVANCE_INDEXES: CommandDefinition<AdvanceIndexes, "done"> = {
   },
 };
 
+/**
+ * Keeps an index with a descending field out of the log while nodes of dkv 0.3.0 may be members.
+ * Such a node would apply the entry, and give the index other entries than this release does.
+ *
+ * @throws {DkvError} UPGRADE_REQUIRED
+ */
+export function checkDirections(
+  { indexes }: CreateIndexesRequest,
+  group: { readonly clusterVersion: number },
+): void {
+  const index = indexes.find(({ fields }) => fields.some(isDescending));
+  if (index === undefined || hasVersion14(group)) return;
+  throw new DkvError(
+    "UPGRADE_REQUIRED",
+    `The ${describeIndex(index)} has a descending field, ` +
+      `which needs cluster version 14, but the cluster has ${group.clusterVersion}. ` +
+      "Upgrade all nodes, then run: dkv upgrade finalize",
+  );
+}
+
 /** Checks the indexes that a write of `key` requires. @throws {DkvError} */
 export function checkRequiredIndexes(
   { key, requiredIndexes }: Pick<PutRequest, "key" | "requiredIndexes">,
@@ -170,7 +192,7 @@ function checkFields(index: Index): void {
   if (where.length > max) {
     throw invalid(`The ${name} has ${where.length} conditions, at most ${max}`);
   }
-  checkPaths(fields, name);
+  checkPaths(fields.map(pathOfField), name);
   checkPaths(where.map(({ field }) => field), name);
   rulesOf(index); // Throws for an invalid value of a condition.
 }

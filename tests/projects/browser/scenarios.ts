@@ -390,6 +390,37 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await kv.deleteRange({ prefix: "tasks/" });
   },
 
+  async "create an index with a descending field, and sort by its column"(
+    { kv, tab, dkv },
+  ) {
+    for (const score of [1, 2, 3]) {
+      await kv.put(`games/${score}`, JSON.stringify({ score }));
+    }
+    await tab.go("keys?folder=games/");
+    await tab.press("New index");
+    await tab.fill("Name", "best", tab.dialog);
+    await tab.fill("Fields", "-score", tab.dialog);
+    await tab.press("Create", tab.dialog);
+    await tab.page.getByRole("link", { name: "Filter by best" }).click();
+    for (
+      const [order, first, last] of [["descending", 3, 1], ["ascending", 1, 3]]
+    ) {
+      const column = tab.page.locator(`th[aria-sort=${order}]`, {
+        hasText: "score",
+      });
+      await column.waitFor();
+      const keys = RegExp(`games/${first}.*games/2.*games/${last}`, "s");
+      await tab.page.getByRole("table", { name: "Records" }).filter({
+        hasText: keys,
+      }).waitFor();
+      const command = await tab.page.locator(".command code").innerText();
+      assertMatch(await dkv(command), keys);
+      await column.getByRole("button").click();
+    }
+    await tab.act("Drop the index best", "Drop", { "to confirm": "best" });
+    await kv.deleteRange({ prefix: "games/" });
+  },
+
   async "format JSON, change a TTL, rename, and see what others do"(
     { kv, tab },
   ) {

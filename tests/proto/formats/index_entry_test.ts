@@ -17,7 +17,10 @@ import {
   type Tuples,
   tuplesOf,
 } from "../../../proto/formats/index_entry.ts";
-import { rangesOf } from "../../../proto/formats/index_selection.ts";
+import {
+  type Filter,
+  rangesOf,
+} from "../../../proto/formats/index_selection.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 
 const bytesOf = (base64: string) =>
@@ -111,6 +114,60 @@ Deno.test("index entries: sort by their values, whatever key follows", () => {
     for (const key of ["p/", "p/\0N", "p/\xff\xff"]) {
       previous = positionOf(encoded, key, index.prefix);
       assertEquals(recordKeyOf(previous, index), key);
+    }
+  }
+});
+
+Deno.test("index entries: a descending field sorts the other way, whatever follows", () => {
+  const index = { prefix: "p/", fields: ["n..desc", "last"] };
+  let previous = "";
+  for (const [text] of ASCENDING.toReversed()) {
+    for (const last of ["false", ASCENDING.at(-1)![0]]) {
+      const [encoded] = tuplesIn(
+        `{"n":${text},"last":${last}}`,
+        ...index.fields,
+      );
+      assertEquals(hasNull(encoded!), text === "null");
+      for (const key of ["p/", "p/\0N", "p/\xff\xff"]) {
+        const position = positionOf(encoded!, key, index.prefix);
+        assertLess(previous, position, text);
+        assertEquals(recordKeyOf(position, index), key);
+        previous = position;
+      }
+    }
+  }
+  const all = tuplesIn(`{"n":[${ASCENDING.flat()}]}`, "n..desc");
+  assertEquals(all, [...new Set(all)].sort());
+  assertEquals(all.length, ASCENDING.length);
+});
+
+Deno.test("index entries: bounds select the same values in both directions", () => {
+  const texts = ASCENDING.map(([text]) => text!);
+  const selectorFor = (field: string) => {
+    const positions = texts.map((text) => tuplesIn(`{"n":${text}}`, field)[0]!);
+    return (filter: Omit<Filter, "equals">) => {
+      const { start, end } = rangesOf({ equals: [], ...filter }, {
+        fields: [field],
+      })[0]!;
+      return ["", "\xff\xff"].flatMap((key) =>
+        texts.filter((_, at) =>
+          positions[at] + key >= start && positions[at] + key < end
+        )
+      );
+    };
+  };
+  const [upwards, downwards] = [selectorFor("n"), selectorFor("n..desc")];
+  const check = (filter: Omit<Filter, "equals">) =>
+    assertEquals(downwards(filter), upwards(filter), JSON.stringify(filter));
+  for (const [at, start] of texts.entries()) {
+    if (start.startsWith('"')) check({ startsWith: start });
+    for (const excludesStart of [false, true]) {
+      check({ start, excludesStart });
+      check({ end: start, includesEnd: excludesStart });
+      for (const end of texts.slice(at, at + 4)) {
+        check({ start, excludesStart, end });
+        check({ start, excludesStart, end, includesEnd: true });
+      }
     }
   }
 });

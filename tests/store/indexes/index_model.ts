@@ -327,6 +327,7 @@ export class IndexModel implements IndexRules {
     const sorted = (row: Row) => ({
       ...row,
       fields: row.fields.slice(selecting),
+      signs: row.signs.slice(selecting),
     });
     const order = (a: Row, b: Row) => compareRows(sorted(a), sorted(b));
     const isAfter = (row: Row, position: string) => {

@@ -19,6 +19,8 @@ type Field = null | boolean | number | bigint | string | Date | Uint8Array;
 /** One entry of an index. */
 export interface Row {
   readonly fields: readonly Field[];
+  /** For each field: 1 if it sorts upwards, and -1 if downwards. */
+  readonly signs: readonly number[];
   readonly record: Entry;
 }
 
@@ -39,7 +41,9 @@ export function rowsOf(index: Index, record: Entry): Row[] | null {
   if (!record.key.startsWith(index.prefix)) return [];
   const document = documentOf(record.value);
   if (!isObject(document)) return [];
-  const columns = index.fields.map((path) => follow(document, path.split(".")));
+  const paths = index.fields.map((field) => field.replace(/\.\.desc$/, ""));
+  const signs = paths.map((path, at) => path === index.fields[at] ? 1 : -1);
+  const columns = paths.map((path) => follow(document, path.split(".")));
   for (const { field, equals } of index.where ?? []) {
     const { values } = follow(document, field.split("."));
     const isMet = (values.length === 0 ? [null] : values).some((value) =>
@@ -61,7 +65,7 @@ export function rowsOf(index: Index, record: Entry): Row[] | null {
     .filter((tuple, at, all) =>
       all.findIndex((other) => compareTuples(tuple, other) === 0) === at
     )
-    .map((fields) => ({ fields, record }));
+    .map((fields) => ({ fields, signs, record }));
 }
 
 /** A value as an index compares it. For the letters in the tests, this equals case folding. */
@@ -117,7 +121,10 @@ export function isInRange(row: Row, range: IndexRange): boolean {
 
 /** Orders entries by their fields, and entries with equal fields by their keys. */
 export function compareRows(a: Row, b: Row): number {
-  return compareTuples(a.fields, b.fields) ||
+  const orders = a.fields.map((field, at) =>
+    a.signs[at]! * compareFields(field, b.fields[at]!)
+  );
+  return orders.find((order) => order !== 0) ??
     compare(a.record.key, b.record.key);
 }
 

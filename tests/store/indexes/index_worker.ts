@@ -73,10 +73,15 @@ const OTHER_VALUES = ["", "7", "null", '[{"a":1}]', '{"a":1', '{"a":"\xff"}'];
 const INDEXES: readonly api.Index[] = [
   { prefix: "u/", name: "a", fields: ["a"], unique: true },
   { prefix: "u/", name: "a", fields: ["a"], unique: false },
-  { prefix: "u/", name: "pair", fields: ["b", "a"], unique: true },
-  { prefix: "u/", name: "three", fields: ["b", "n.x", "a"], unique: false },
+  { prefix: "u/", name: "pair", fields: ["b", "a..desc"], unique: true },
+  {
+    prefix: "u/",
+    name: "three",
+    fields: ["b..desc", "n.x", "a..desc"],
+    unique: false,
+  },
   { prefix: "u/1", name: "nested", fields: ["n.x"], unique: true },
-  { prefix: "v/", name: "a", fields: ["a"], unique: true },
+  { prefix: "v/", name: "a", fields: ["a..desc"], unique: true },
   { prefix: "", name: "all", fields: ["b"], unique: false },
   { prefix: "u/", name: "a", fields: ["a"], unique: true, ignoreCase: true },
   {
@@ -89,7 +94,7 @@ const INDEXES: readonly api.Index[] = [
   {
     prefix: "",
     name: "some",
-    fields: ["a", "b"],
+    fields: ["a..desc", "b"],
     unique: false,
     where: [{ field: "n.x", equals: "false" }],
   },
