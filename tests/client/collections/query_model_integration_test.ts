@@ -22,6 +22,8 @@ type Records = Map<string, Fields>;
 type Write = { readonly key: string; readonly fields: Fields | null };
 
 interface Query {
+  /** The fields that sort downwards in the index. */
+  readonly descending: readonly string[];
   readonly equals: number[];
   /** The values of the fields after `equals`. Without `anyOf`, one alternative without values. */
   readonly alternatives: number[][];
@@ -32,10 +34,18 @@ interface Query {
   readonly limit: number;
 }
 
-const collectionOf = (kv: Client, prefix: string) =>
-  kv.collection(prefix, unchecked<Fields>(), {
-    indexes: { all: { fields: FIELDS } },
+function collectionOf(
+  kv: Client,
+  prefix: string,
+  descending: readonly string[],
+) {
+  const fields = FIELDS.map((field) =>
+    descending.includes(field) ? `-${field}` : field
+  );
+  return kv.collection(prefix, unchecked<Fields>(), {
+    indexes: { all: { fields } },
   });
+}
 type View = ReturnType<ReturnType<typeof collectionOf>["in"]>;
 
 const digit = fc.nat(2);
@@ -66,7 +76,10 @@ const anyRange: fc.Arbitrary<RangeBounds<number>> = fc.tuple(
   ...upper && { [upper]: high },
 }));
 
-const anyQuery: fc.Arbitrary<Query> = fc.tuple(fc.nat(1), fc.nat(2)).chain((
+const anyQuery: fc.Arbitrary<Omit<Query, "descending">> = fc.tuple(
+  fc.nat(1),
+  fc.nat(2),
+).chain((
   [equal, width],
 ) =>
   fc.record({
@@ -90,6 +103,8 @@ function matchesOf(records: Records, query: Query): string[] {
     [...query.equals, ...values].join("")
   );
   const { length } = heads[0]!;
+  const sortable = (digit: string, at: number) =>
+    query.descending.includes(FIELDS[at]!) ? `${9 - Number(digit)}` : digit;
   const ranks = [...records].flatMap(([key, fields]) =>
     FIELDS.reduce(
       (tuples, field) =>
@@ -102,7 +117,7 @@ function matchesOf(records: Records, query: Query): string[] {
       .filter((tuple) =>
         length === FIELDS.length || isWithin(query.range, Number(tuple[length]))
       )
-      .map((tuple) => tuple.slice(length) + key)
+      .map((tuple) => tuple.replace(/./g, sortable).slice(length) + key)
   ).sort();
   if (query.reverse) ranks.reverse();
   return [...new Set(ranks.map((rank) => rank.at(-1)!))];
@@ -161,8 +176,16 @@ async function send(view: View, writes: readonly Write[]): Promise<void> {
 }
 
 /** An index remembers which fields have had arrays, so each choice of them gets a collection. */
-async function check(kv: Client, arrayFields: string[]): Promise<void> {
-  const collection = collectionOf(kv, `${arrayFields.join("")}/`);
+async function check(
+  kv: Client,
+  arrayFields: string[],
+  descending: string[] = [],
+): Promise<void> {
+  const collection = collectionOf(
+    kv,
+    `${arrayFields}-${descending}/`,
+    descending,
+  );
   await collection.by("all").count();
   const write = writeOf(arrayFields);
   const commit = (writes: readonly Write[]) =>
@@ -171,7 +194,7 @@ async function check(kv: Client, arrayFields: string[]): Promise<void> {
     before: fc.array(write, { minLength: 12, maxLength: 20 }),
     own: fc.array(write, { maxLength: 5 }),
     others: fc.array(write, { maxLength: 2 }),
-    query: anyQuery,
+    query: anyQuery.map((query) => ({ ...query, descending })),
   });
   let conflicts = 0;
   const property = fc.asyncProperty(
@@ -208,4 +231,7 @@ clientSteps("random queries of collections", {
   "with arrays in the first field": (kv) => check(kv, ["a"]),
   "with arrays in the second field": (kv) => check(kv, ["b"]),
   "with arrays in any field": (kv) => check(kv, ["a", "b", "c"]),
+  "with arrays in a descending second field": (kv) => check(kv, ["b"], ["b"]),
+  "with arrays in any field, and two descending fields": (kv) =>
+    check(kv, ["a", "b", "c"], ["a", "c"]),
 });

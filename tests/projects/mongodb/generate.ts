@@ -12,6 +12,7 @@ import {
   type Filter,
   type Index,
   INDEXES,
+  pathsOf,
   type Step,
 } from "./steps.ts";
 
@@ -136,7 +137,7 @@ function randomFields(random: Random): Fields {
 }
 
 function randomFilter(random: Random, index: Index): Filter {
-  const paths = index.fields;
+  const paths = pathsOf(index);
   const tuple = (start: number, end: number) =>
     paths.slice(start, end).map((path) => randomValue(random, path));
   const used = random.between(0, paths.length);

@@ -32,7 +32,23 @@ export const INDEXES: Readonly<Record<string, Index>> = {
   teamTags: { fields: ["team", "tags", "amount"] },
   redAmount: { fields: ["amount"], where: { team: "red" } },
   taggedName: { fields: ["name"], where: { tags: "a" } },
+  mixedDown: { fields: ["-mixed", "name"] },
+  listDown: { fields: ["-list", "-amount"] },
+  nameDown: { fields: ["-name", "mixed"] },
+  emailDown: { fields: ["-email"], unique: true, ignoreCase: true },
+  leaders: { fields: ["team", "-amount", "profile.joinedAt"] },
+  tagsDown: { fields: ["-team", "-tags", "amount"] },
 };
+
+/** The paths of an index's fields, without their directions. */
+export function pathsOf({ fields }: Index): string[] {
+  return fields.map((field) => field.replace(/^-/, ""));
+}
+
+/** The direction of each field of an index, as MongoDB writes it. */
+export function directionsOf({ fields }: Index): (1 | -1)[] {
+  return fields.map((field) => field.startsWith("-") ? -1 : 1);
+}
 
 /** The paths that lead through an array, each with the field that is the array. */
 export const ARRAY_OF: Readonly<Record<string, string>> = {

@@ -7,7 +7,14 @@
 
 import type { Document, IndexDescription } from "mongodb";
 import { toBson } from "./bson.ts";
-import { ARRAY_OF, INDEXES, type Query, type Value } from "./steps.ts";
+import {
+  ARRAY_OF,
+  directionsOf,
+  INDEXES,
+  pathsOf,
+  type Query,
+  type Value,
+} from "./steps.ts";
 
 /** MongoDB's types besides null, in dkv's order. */
 const TYPES = ["bool", "number", "string", "date", "binData", "objectId"];
@@ -25,17 +32,18 @@ export function collationOf(name: string) {
 }
 
 export function descriptionOf(name: string): IndexDescription {
-  const { fields, unique = false, where } = INDEXES[name]!;
-  const each = <T>(value: T) =>
-    Object.fromEntries(fields.map((path) => [path, value]));
+  const index = INDEXES[name]!;
+  const { unique = false, where } = index;
+  const each = <T>(valueAt: (at: number) => T) =>
+    Object.fromEntries(pathsOf(index).map((path, at) => [path, valueAt(at)]));
   // Difference: values with a null are never duplicates.
   const partialFilterExpression = {
     ...where,
-    ...unique && each({ $type: TYPES }),
+    ...unique && each(() => ({ $type: TYPES })),
   };
   return {
     name,
-    key: each(1),
+    key: each((at) => directionsOf(index)[at]!),
     unique,
     collation: collationOf(name),
     ...(unique || where) && { partialFilterExpression },
@@ -49,16 +57,21 @@ export function selectorOf(query: Query): Document {
 
 /** Returns the records of a query in dkv's order, once for each element that matches. */
 export function pipelineOf(query: Query): Document[] {
-  const { fields } = INDEXES[query.index]!;
+  const index = INDEXES[query.index]!;
+  const fields = pathsOf(index);
   const { equals = [], anyOf = [] } = query.filter;
-  const sortedFields = fields.slice(equals.length + (anyOf[0]?.length ?? 0));
+  const selecting = equals.length + (anyOf[0]?.length ?? 0);
   // Difference: the order of the types.
-  const order = sortedFields.flatMap((path) => {
+  const order = fields.map((path, at) => {
     const value = { $ifNull: [`$${path}`, null] };
     const type = { $cond: [{ $isNumber: value }, "number", { $type: value }] };
-    return [{ $indexOfArray: [TYPES, type] }, value];
+    return [`field${at}`, {
+      values: [{ $indexOfArray: [TYPES, type] }, value],
+    }];
   });
-  const direction = query.reverse ? -1 : 1;
+  const sign = query.reverse ? -1 : 1;
+  const directions = directionsOf(index)
+    .map((direction, at) => [`field${at}`, sign * direction]).slice(selecting);
   return [
     { $match: selectorOf(query) },
     { $set: { record: "$$ROOT" } },
@@ -67,14 +80,15 @@ export function pipelineOf(query: Query): Document[] {
       $unwind: { path: `$${ARRAY_OF[path]}`, preserveNullAndEmptyArrays: true },
     })),
     { $match: { $and: conditionsOf(query) } },
-    { $set: { order: { values: order } } },
-    { $sort: { order: direction, _id: direction } },
+    { $set: Object.fromEntries(order) },
+    { $sort: { ...Object.fromEntries(directions), _id: sign } },
     { $replaceWith: "$record" },
   ];
 }
 
 function conditionsOf({ index, filter }: Query): Document[] {
-  const { fields, ignoreCase } = INDEXES[index]!;
+  const { ignoreCase } = INDEXES[index]!;
+  const fields = pathsOf(INDEXES[index]!);
   const { equals = [], anyOf = [[]], range = {}, startsWith } = filter;
   if (anyOf[0] === undefined) return [{ _id: { $in: [] } }];
   const alternatives = anyOf.map((values) => ({
