@@ -1,6 +1,7 @@
 /**
  * Measures the cost of indexes: a collection with and without three indexes, the same two tables in
- * PostgreSQL, plain keys next to many indexes, and the build of an index over many records.
+ * PostgreSQL, plain keys next to many indexes, the pages of a descending field, and the build of an
+ * index over many records.
  *
  * @module
  */
@@ -9,6 +10,7 @@ import { z } from "zod";
 import { closedLoop } from "../../cli/load.ts";
 import type { Client } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
+import { cpuMsDuring } from "../../tests/harness/memory.ts";
 import { startCheckout } from "./checkout.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { connectTo } from "./dkv.ts";
@@ -24,6 +26,8 @@ const RECORDS = 2000;
 const OTHER_INDEXES = 1000;
 /** The puts in each transaction that stores the records for a build. */
 const PUTS_PER_TRANSACTION = 100;
+/** The records from which the pages of both directions are read. */
+const PAGED_RECORDS = 20_000;
 const BUILD_MS_MAX = 600_000;
 
 const USER = z.object({
@@ -69,12 +73,13 @@ const PARTS = [
   { name: "collections", measure: measureCollections },
   { name: "postgres", measure: measurePostgres },
   { name: "plain", measure: measurePlainKeys },
+  { name: "directions", measure: measureDirections },
   { name: "build", measure: measureBuild },
 ];
 
 export const indexes: Benchmark = {
   usage: `collections with and without indexes, and PostgreSQL (about 4 minutes)
-  --parts LIST     any of collections, postgres, plain and build (all)
+  --parts LIST     any of collections, postgres, plain, directions and build (all)
   --against DIR    instead, the collections next to another checkout
   --seconds S      duration of each measurement (0.5)
   --rounds N       number of rounds (9)
@@ -297,6 +302,45 @@ async function measurePlainKeys(
     }
   }
   return { "dkv, plain keys next to indexes on other prefixes": rows };
+}
+
+/** Reads pages from two indexes of the same records, which differ only in one field's direction. */
+async function measureDirections(
+  { cleanup, forMs, rounds }: Setting,
+): Promise<report.Tables> {
+  const { cluster, connect } = await startCheckout(cleanup, { nodes: 1 });
+  const kv = await cleanup.own(() => connect());
+  const users = kv.collection("users/", USER, {
+    indexes: {
+      descending: { fields: ["-score", "name"] },
+      ascending: { fields: ["score", "name"] },
+    },
+  });
+  await users.ready();
+  await storeUsers(kv, PAGED_RECORDS);
+  const pids = cluster.ids.map((id) => cluster.node(id).pid);
+  const rows = [];
+  for (const limit of [20, 500]) {
+    const cpuUsOf = (name: "descending" | "ascending") => async () => {
+      let pages = 0;
+      const read = () => {
+        const start = (pages++ * 7919) % (PAGED_RECORDS - 2 * limit);
+        const range = { start, end: start + 2 * limit };
+        return users.by(name).page({ range, limit });
+      };
+      const { cpuMs } = await cpuMsDuring(
+        pids,
+        () => closedLoop(read, { inFlight: 8, forMs }),
+      );
+      return 1000 * cpuMs / pages;
+    };
+    const cells = await compared({
+      descending: cpuUsOf("descending"),
+      ascending: cpuUsOf("ascending"),
+    }, rounds);
+    rows.push({ "Records per page": limit, ...cells });
+  }
+  return { "dkv, the node's CPU time for a page, µs": rows };
 }
 
 /** Builds a unique index while one caller overwrites records, and counts the elections. */
