@@ -88,6 +88,7 @@ export {
 export type {
   CollectionChange,
   CollectionRecord,
+  RevisionOption,
 } from "./collections/results.ts";
 export type {
   JsonBinary,
@@ -206,6 +207,10 @@ export type {
   CollectionOptions,
   CollectionPutResult,
 } from "./collections/collection.ts";
+export type {
+  CheckedResult,
+  RevisionCheck,
+} from "./collections/conditional_writes.ts";
 export type { TenantCollections } from "./tenants/tenant_collections.ts";
 export type {
   TenantBacklog,

@@ -11,10 +11,11 @@ import {
   checkArgument,
   checkBytes,
   checkOptions,
+  limitsOf,
 } from "../calls/arguments.ts";
 import { getMany } from "../keys/batch.ts";
 import { KeyValue } from "../key_value.ts";
-import type { Keys, Target } from "../calls/keys.ts";
+import { checkKeyToDelete, type Keys, type Target } from "../calls/keys.ts";
 import { CACHE_OPTIONS } from "../recipes/feed.ts";
 import { Mirror, type MirrorOptions } from "../recipes/mirror.ts";
 import {
@@ -22,6 +23,7 @@ import {
   type CommitOptions,
   type Committed,
   committed,
+  DELETE_OPTIONS,
   type DeleteOptions,
   type DeleteRangeOptions,
   type DeleteResult,
@@ -41,6 +43,16 @@ import { Tx } from "../transactions/transaction.ts";
 import { Deadline } from "../transport/deadline.ts";
 import { update } from "../transactions/update.ts";
 import { refuseCallback, Watch, type WatchOptions } from "../keys/watch.ts";
+import {
+  type CheckedResult,
+  deleteIfUnchanged,
+  demandedRevision,
+  putIfUnchanged,
+  REFUSED,
+  REVISION_CHECK,
+  type RevisionCheck,
+  type WriteResult,
+} from "./conditional_writes.ts";
 import type { DeclaredIndexes } from "./declared_indexes.ts";
 import type { CheckedIndexes } from "./index_types.ts";
 import { ClientIndexSource } from "./query.ts";
@@ -117,6 +129,17 @@ const TRACED_METHODS = [
   "expire",
   "ready",
 ] as const;
+
+const PUT = { ...PUT_OPTIONS, ...REVISION_CHECK } as const;
+const UPDATE = {
+  ...COMMIT_OPTIONS,
+  ...REWRITE_OPTIONS,
+  ...REVISION_CHECK,
+} as const;
+const DELETE = { ...DELETE_OPTIONS, ...REVISION_CHECK } as const;
+
+/** Computes the new value of a record from the current one, which is null if there is none. */
+type Change<Input, Output> = (current: Output | null) => Input | Promise<Input>;
 
 /** A put is part of a burst if this many later calls on its key wait for it. */
 const BURST_CALLS_MIN = 8;
@@ -201,32 +224,51 @@ export class Collection<Input, Output = Input, Declared = unknown>
     await this.#definition.indexes.untilBuilt(new Deadline(options));
   }
 
-  /** Stores a value, like `Client.put`. */
+  /**
+   * Stores a value, like `Client.put`. With `modRevision`, it does so only if nobody has changed or
+   * deleted the record since that revision, and the result's `ok` tells whether it has.
+   */
+  put<Revision extends number = never>(
+    key: string,
+    value: Input,
+    options?: PutOptions & RevisionCheck<Revision>,
+  ): Promise<WriteResult<Revision, CollectionPutResult<Output>>>;
   async put(
     key: string,
     value: Input,
-    options: PutOptions = {},
-  ): Promise<CollectionPutResult<Output>> {
+    options: PutOptions & RevisionCheck = {},
+  ): Promise<
+    CollectionPutResult<Output> | CheckedResult<CollectionPutResult<Output>>
+  > {
     checkBytes("key", key);
-    checkOptions(options, PUT_OPTIONS);
+    checkOptions(options, PUT);
+    const modRevision = demandedRevision(options);
     const stored = toStored({ key, value }, this.#definition.format);
+    const write = async (
+      requests: Requests,
+      { text, output }: Stored<Output>,
+      options: PutOptions,
+    ) => {
+      if (modRevision === null) {
+        return {
+          ...await new KeyValue(requests).put(key, text, options),
+          value: output,
+        };
+      }
+      const put = { ...options, key, modRevision, value: text };
+      const result = await putIfUnchanged(requests, put);
+      return result.ok ? { ...result, value: output } : result;
+    };
     if (
       !isPromise(stored) && !this.#definition.indexes.mayDelayWrites
     ) {
-      const result = await this.#explained(
-        this.raw.put(key, stored.text, options),
-      );
-      return { ...result, value: stored.output };
+      return await this.#explained(write(this.#requests, stored, options));
     }
     options = { ...options }; // The program may reuse its object while the write waits.
     return await this.#writeLater(
       { key, stored, options },
-      async (keys, { text, output }, left) => {
-        return {
-          ...await keys.put(key, text, { ...options, ...left }),
-          value: output,
-        };
-      },
+      (requests, stored, left) =>
+        write(requests, stored, { ...options, ...left }),
     );
   }
 
@@ -260,8 +302,8 @@ export class Collection<Input, Output = Input, Declared = unknown>
     options = { ...options }; // The program may reuse its object while the write waits.
     return await this.#writeLater(
       { key, stored, options },
-      (keys, { text }, left) =>
-        keys.putIfAbsent(key, text, { ...options, ...left }),
+      (requests, { text }, left) =>
+        new KeyValue(requests).putIfAbsent(key, text, { ...options, ...left }),
     );
   }
 
@@ -270,20 +312,40 @@ export class Collection<Input, Output = Input, Declared = unknown>
    * The record keeps the stored fields that the schema doesn't know, also in nested objects, and
    * each unchanged value keeps its text.
    *
+   * With `modRevision`, it calls `change` at most once, and only with the record of that revision.
+   * It returns `{ ok, value, revision }`. If somebody has changed or deleted the record, `ok` is
+   * false.
+   *
    * @throws {DkvError} VALUE_INVALID if the stored value or the new value is invalid, if `change`
    *   sets a field that the schema strips, or if it builds a new element in the place of an array's
    *   element with an unknown field.
    */
-  async update<Flag extends boolean = false>(
+  update<Flag extends boolean = false, Revision extends number = never>(
     key: string,
     change: (current: Output | null) => Input | Promise<Input>,
-    options: CommitOptions<Flag> & RewriteOptions = {},
-  ): Promise<Committed<Output, Flag>> {
+    options?: CommitOptions<Flag> & RewriteOptions & RevisionCheck<Revision>,
+  ): Promise<
+    WriteResult<Revision, Committed<Output, Flag>, Committed<Output, true>>
+  >;
+  async update(
+    key: string,
+    change: Change<Input, Output>,
+    options: CommitOptions & RewriteOptions & RevisionCheck = {},
+  ): Promise<
+    Committed<Output, boolean> | CheckedResult<Committed<Output, true>>
+  > {
     checkArgument("key", { kind: "text", value: key });
     checkArgument("change", { kind: "callback", value: change });
-    checkOptions(options, { ...COMMIT_OPTIONS, ...REWRITE_OPTIONS });
-    const { format, indexes } = this.#definition;
+    checkOptions(options, UPDATE);
+    const modRevision = demandedRevision(options);
     options = { ...options }; // The program may reuse its object while the update runs.
+    if (modRevision !== null) {
+      return await this.#updateIfUnchanged(key, change, {
+        ...options,
+        modRevision,
+      });
+    }
+    const { format, indexes } = this.#definition;
     const rewrite = { ...options, format, change };
     let output: Output;
     const write = (limits: CallOptions) =>
@@ -308,6 +370,39 @@ export class Collection<Input, Output = Input, Declared = unknown>
       indexes.mayDelayWrites ? writeWithIndexes() : write(options),
     );
     return committed({ value: output!, revision }, options);
+  }
+
+  /**
+   * Such an update never starts over, so it needn't queue behind the client's other updates of the
+   * key. It reads the record itself: the state that they hand over may be older than `modRevision`.
+   */
+  async #updateIfUnchanged(
+    key: string,
+    change: Change<Input, Output>,
+    options: CallOptions & RewriteOptions & { modRevision: number },
+  ): Promise<CheckedResult<Committed<Output, true>>> {
+    const requests = this.#requests;
+    const { format, indexes } = this.#definition;
+    const { modRevision } = options;
+    const deadline = requests.deadline(limitsOf(options));
+    const old = await requests.get(key, deadline.left());
+    if (old?.modRevision !== modRevision) return REFUSED;
+    const { text, output } = await deadline.wait(
+      updated({ key, value: old.value }, { ...options, format, change }),
+    );
+    const put = { key, modRevision, value: text, keepTtl: true };
+    const result = await this.#explained(writeWhenReady(
+      () =>
+        putIfUnchanged(requests, {
+          ...put,
+          ...deadline.left(),
+          ...indexes.required,
+        }),
+      { collections: [indexes], deadline },
+    ));
+    return result.ok
+      ? { ok: true, value: output, revision: result.revision }
+      : result;
   }
 
   /**
@@ -357,12 +452,27 @@ export class Collection<Input, Output = Input, Declared = unknown>
     return result;
   }
 
-  /** Deletes one record, like `Client.delete`. */
+  /**
+   * Deletes one record, like `Client.delete`. With `modRevision`, it does so only if nobody has
+   * changed or deleted the record since that revision, and the result's `ok` tells whether it has.
+   */
+  delete<Revision extends number = never>(
+    key: string,
+    options?: DeleteOptions & RevisionCheck<Revision>,
+  ): Promise<WriteResult<Revision, DeleteResult>>;
   async delete(
     key: string,
-    options: DeleteOptions = {},
-  ): Promise<DeleteResult> {
-    return await this.raw.delete(key, options);
+    options: DeleteOptions & RevisionCheck = {},
+  ): Promise<DeleteResult | CheckedResult<DeleteResult>> {
+    checkKeyToDelete(key, options);
+    checkOptions(options, DELETE);
+    const modRevision = demandedRevision(options);
+    if (modRevision === null) return await this.raw.delete(key, options);
+    return await deleteIfUnchanged(this.#requests, {
+      ...options,
+      key,
+      modRevision,
+    });
   }
 
   /** Deletes the records with these keys, like `Client.deleteMany`. */
@@ -460,7 +570,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
       options: CallOptions;
     },
     write: (
-      keys: KeyValue,
+      requests: Requests,
       stored: Stored<Output>,
       left: CallOptions,
     ) => Promise<Result>,
@@ -478,7 +588,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
       const checked = isPromise(stored) ? await deadline.wait(stored) : stored;
       const send = () =>
         this.#explained(write(
-          new KeyValue(requests),
+          requests,
           checked,
           Object.assign(deadline.left(), indexes.required),
         ));

@@ -25,6 +25,7 @@ import {
   type PageOptions,
 } from "../keys/list.ts";
 import {
+  type Committed,
   EXPIRY,
   type Expiry,
   GET_OPTIONS,
@@ -45,7 +46,12 @@ import {
   TxIndexSource,
   type UncheckedQuery,
 } from "./query.ts";
-import { type CollectionRecord, toRecord } from "./results.ts";
+import {
+  type CollectionRecord,
+  type ReadRecord,
+  type RevisionOption,
+  toRecord,
+} from "./results.ts";
 import { REWRITE_OPTIONS, type RewriteOptions, updated } from "./rewrite.ts";
 import {
   parseJson,
@@ -109,16 +115,16 @@ export interface CollectionIndex<
    * The cost grows with the `offset`, because the node passes the entry of each skipped record. A
    * transaction also receives these records.
    */
-  list(
-    options?: IndexListOptions<Values, Read>,
-  ): ListIterator<CollectionRecord<Output>>;
+  list<Flag extends boolean = false>(
+    options?: IndexListOptions<Values, Read> & RevisionOption<Flag>,
+  ): ListIterator<ReadRecord<Output, Flag>>;
   /**
    * Returns a page of records, like `Client.page`. Another query's cursor throws MALFORMED. An
    * `offset` costs as much as in `list`.
    */
-  page(
-    options?: IndexPageOptions<Values, Read>,
-  ): Promise<Page<CollectionRecord<Output>>>;
+  page<Flag extends boolean = false>(
+    options?: IndexPageOptions<Values, Read> & RevisionOption<Flag>,
+  ): Promise<Page<ReadRecord<Output, Flag>>>;
   /**
    * Counts the records that `list` would return.
    *
@@ -142,12 +148,15 @@ export interface UniqueIndex<
   Read = GetOptions,
 > extends CollectionIndex<Output, Values, Read> {
   /** The record with this value, or with these values of all fields; null if none. */
-  get(value: IndexEquals<Values>, options?: Read): Promise<Output | null>;
-  /** Like `get`, but returns the record with its key. */
-  getRecord(
+  get<Flag extends boolean = false>(
     value: IndexEquals<Values>,
-    options?: Read,
-  ): Promise<CollectionRecord<Output> | null>;
+    options?: Read & RevisionOption<Flag>,
+  ): Promise<Committed<Output, Flag> | null>;
+  /** Like `get`, but returns the record with its key. */
+  getRecord<Flag extends boolean = false>(
+    value: IndexEquals<Values>,
+    options?: Read & RevisionOption<Flag>,
+  ): Promise<ReadRecord<Output, Flag> | null>;
 }
 
 /**
@@ -161,17 +170,25 @@ export type IndexNamed<Output, Declared, Name extends keyof Declared, Read> =
 /** The key of a property that exists only as a type. */
 declare const DECLARED: unique symbol;
 
+/** The options of a read that say how its entries become records. */
+type ParseOptions = GetOptions & RevisionOption;
+
 /** A {@linkcode CollectionIndex} at run time, when its arguments can be anything. */
 interface UncheckedIndex<Output> {
-  get(value: unknown, options?: GetOptions): Promise<Output | null>;
+  get(
+    value: unknown,
+    options?: ParseOptions,
+  ): Promise<Committed<Output, boolean> | null>;
   list(
-    options?: UncheckedQuery,
+    options?: UncheckedQuery & RevisionOption,
   ): ListIterator<CollectionRecord<Output>>;
-  page(options?: UncheckedQuery): Promise<Page<CollectionRecord<Output>>>;
+  page(
+    options?: UncheckedQuery & RevisionOption,
+  ): Promise<Page<CollectionRecord<Output>>>;
   count(options?: UncheckedQuery): Promise<number>;
   getRecord(
     value: unknown,
-    options?: GetOptions,
+    options?: ParseOptions,
   ): Promise<CollectionRecord<Output> | null>;
   delete(options: UncheckedQuery): Promise<QueryDeleteResult>;
 }
@@ -203,10 +220,26 @@ export interface Source {
   readonly tracing?: Tracing | null;
 }
 
-const LIST = { limit: "number", reverse: "boolean" } as const;
+const REVISION = { returnRevision: "boolean" } as const;
+const LIST = { ...REVISION, limit: "number", reverse: "boolean" } as const;
 const PAGE = { ...LIST, limit: "count", cursor: "cursor" } as const;
+const GET = { ...GET_OPTIONS, ...REVISION } as const;
 const OFFSET = { offset: "size" } as const;
 const PUT = { ...EXPIRY, keepTtl: "boolean" } as const;
+
+/**
+ * Adds the revision to a record, if the read asks for it. It changes the record, because copying an
+ * invalid record would read its `value`, which throws.
+ */
+function withRevision<Value>(
+  record: CollectionRecord<Value>,
+  { modRevision }: Entry,
+  { returnRevision }: RevisionOption,
+): CollectionRecord<Value> {
+  return returnRevision
+    ? Object.assign(record, { revision: modRevision })
+    : record;
+}
 
 /**
  * Reads JSON values of one type. A read returns the stored value after its upgrades, with the
@@ -228,6 +261,8 @@ export class CollectionReader<
   readonly #definition: Definition<Output>;
   /** The options that reads accept, for `checkOptions`; none in a transaction. */
   readonly #readKinds: Kinds;
+  /** The same, for the reads of single records. */
+  readonly #getKinds: Kinds;
 
   /** @internal */
   constructor(
@@ -238,14 +273,21 @@ export class CollectionReader<
     this.#source = source;
     this.#definition = definition;
     this.#readKinds = isInTransaction ? {} : GET_OPTIONS;
+    this.#getKinds = isInTransaction ? REVISION : GET;
   }
 
-  /** Reads a value; null if the key doesn't exist. */
-  async get(key: string, options?: Read): Promise<Output | null> {
+  /**
+   * Reads a value; null if the key doesn't exist. With `returnRevision`, it returns
+   * `{ value, revision }`, with the revision of the record's last change.
+   */
+  async get<Flag extends boolean = false>(
+    key: string,
+    options?: Read & RevisionOption<Flag>,
+  ): Promise<Committed<Output, Flag> | null> {
     checkBytes("key", key);
-    if (options !== undefined) checkOptions(options, this.#readKinds);
+    if (options !== undefined) checkOptions(options, this.#getKinds);
     const entry = await this.#source.get(key, options);
-    return entry && await this.#valueOf(entry, options);
+    return entry && await this.#resultOf<Flag>(entry, options ?? {});
   }
 
   /**
@@ -261,31 +303,33 @@ export class CollectionReader<
    * await kv.close();
    * ```
    */
-  async getMany(
+  async getMany<Flag extends boolean = false>(
     keys: readonly string[],
-    options?: Read,
-  ): Promise<(Output | null)[]> {
+    options?: Read & RevisionOption<Flag>,
+  ): Promise<(Committed<Output, Flag> | null)[]> {
     checkArgument("keys", { kind: "array", value: keys });
-    if (options !== undefined) checkOptions(options, this.#readKinds);
+    if (options !== undefined) checkOptions(options, this.#getKinds);
     const entries = await this.#source.getMany(keys, options ?? {});
     return await Promise.all(
       entries.map(async (entry) =>
-        entry && await this.#valueOf(entry, options)
+        entry && await this.#resultOf<Flag>(entry, options ?? {})
       ),
     );
   }
 
   /** Iterates over keys and values, like `Client.list`. */
-  list(
-    options?: Omit<ListOptions, "keysOnly"> & Read,
-  ): ListIterator<CollectionRecord<Output>> {
+  list<Flag extends boolean = false>(
+    options?: Omit<ListOptions, "keysOnly"> & Read & RevisionOption<Flag>,
+  ): ListIterator<ReadRecord<Output, Flag>>;
+  list(options?: ListOptions): ListIterator<CollectionRecord<Output>> {
     return listIterator(this.#list(this.#checked(LIST, options)));
   }
 
   /** Returns a page of keys and values, like `Client.page`. */
-  async page(
-    options?: Omit<PageOptions, "keysOnly"> & Read,
-  ): Promise<Page<CollectionRecord<Output>>> {
+  page<Flag extends boolean = false>(
+    options?: Omit<PageOptions, "keysOnly"> & Read & RevisionOption<Flag>,
+  ): Promise<Page<ReadRecord<Output, Flag>>>;
+  async page(options?: PageOptions): Promise<Page<CollectionRecord<Output>>> {
     return await this.#page(this.#checked(PAGE, options));
   }
 
@@ -312,8 +356,8 @@ export class CollectionReader<
       checkOptions(options, { ...FILTER, ...kinds, ...this.#readKinds });
       return queryOf(index, options);
     };
-    const first = (equals: unknown, options: GetOptions) => {
-      checkOptions(options, this.#readKinds);
+    const first = (equals: unknown, options: ParseOptions) => {
+      checkOptions(options, this.#getKinds);
       if (!index.unique) {
         throw new TypeError(
           `The index ${
@@ -328,25 +372,24 @@ export class CollectionReader<
     const calls: UncheckedIndex<Output> = {
       get: async (equals, options = {}) => {
         const entry = await first(equals, options);
-        return entry ? await this.#valueOf(entry, options) : null;
+        return entry ? await this.#resultOf(entry, options) : null;
       },
       getRecord: async (equals, options = {}) => {
         const entry = await first(equals, options);
         if (entry === undefined) return null;
-        return { key: entry.key, value: await this.#valueOf(entry, options) };
+        const value = await this.#valueOf(entry, options);
+        return withRevision({ key: entry.key, value }, entry, options);
       },
       list: (options = {}) =>
         listIterator(
-          this.#listIndex(
-            checked({ ...LIST, ...OFFSET }, options),
-            options.limit,
-          ),
+          this.#listIndex(checked({ ...LIST, ...OFFSET }, options), {
+            ...options,
+          }),
         ),
       page: async (options = {}) =>
-        await this.#pageOfIndex(
-          checked({ ...PAGE, ...OFFSET }, options),
-          options.limit,
-        ),
+        await this.#pageOfIndex(checked({ ...PAGE, ...OFFSET }, options), {
+          ...options,
+        }),
       count: async (options = {}) => await source.count(checked({}, options)),
       delete: (...given) => {
         checkOneArgument("delete", given.length);
@@ -362,23 +405,27 @@ export class CollectionReader<
 
   async *#listIndex(
     query: Query,
-    limit = Infinity,
+    { limit = Infinity, ...options }:
+      & ParseOptions
+      & Pick<UncheckedQuery, "limit">,
   ): AsyncGenerator<CollectionRecord<Output>, void, undefined> {
     let left = limit;
     if (left <= 0) return;
     for await (const { entry } of this.#source.indexes.matches(query, left)) {
-      yield this.#parse(entry, query);
+      yield this.#parse(entry, options);
       if (--left <= 0) return;
     }
   }
 
   async #pageOfIndex(
     query: Query,
-    limit = PAGE_LIMIT,
+    { limit = PAGE_LIMIT, ...options }:
+      & ParseOptions
+      & Pick<UncheckedQuery, "limit">,
   ): Promise<Page<CollectionRecord<Output>>> {
     const { entries, last } = await this.#source.indexes.page(query, limit);
     const cursor = last === undefined ? null : cursorOf(last);
-    return { entries: await this.#parseAll(entries, query), cursor };
+    return { entries: await this.#parseAll(entries, options), cursor };
   }
 
   #checked(kinds: Kinds, options: PageOptions = {}): PageOptions {
@@ -387,33 +434,55 @@ export class CollectionReader<
   }
 
   async *#list(
-    scan: PageOptions,
+    options: PageOptions & RevisionOption,
   ): AsyncGenerator<CollectionRecord<Output>, void, undefined> {
+    const { returnRevision: _, ...scan } = options;
     for await (const record of this.#source.list(scan)) {
-      yield this.#parse(record, scan);
+      yield this.#parse(record, options);
     }
   }
 
-  async #page(scan: PageOptions): Promise<Page<CollectionRecord<Output>>> {
+  async #page(
+    options: PageOptions & RevisionOption,
+  ): Promise<Page<CollectionRecord<Output>>> {
+    const { returnRevision: _, ...scan } = options;
     const { entries, cursor } = await page(
       (part) => this.#source.list(part),
       scan,
     );
-    return { entries: await this.#parseAll(entries, scan), cursor };
+    return { entries: await this.#parseAll(entries, options), cursor };
   }
 
   #parseAll(
     entries: readonly Entry[],
-    limits: GetOptions,
+    options: ParseOptions,
   ): Promise<CollectionRecord<Output>[]> {
-    return Promise.all(entries.map((entry) => this.#parse(entry, limits)));
+    return Promise.all(entries.map((entry) => this.#parse(entry, options)));
   }
 
   #parse(
     entry: Entry,
-    limits: GetOptions,
+    options: ParseOptions,
   ): CollectionRecord<Output> | Promise<CollectionRecord<Output>> {
-    return this.#limited(toRecord(entry, this.#definition.format), limits);
+    const record = this.#limited(
+      toRecord(entry, this.#definition.format),
+      options,
+    );
+    return isPromise(record)
+      ? record.then((record) => withRevision(record, entry, options))
+      : withRevision(record, entry, options);
+  }
+
+  /** What `get` returns for an entry. */
+  async #resultOf<Flag extends boolean>(
+    entry: Entry,
+    options: ParseOptions,
+  ): Promise<Committed<Output, Flag>> {
+    const value = await this.#valueOf(entry, options);
+    const result = options.returnRevision
+      ? { value, revision: entry.modRevision }
+      : value;
+    return result as Committed<Output, Flag>;
   }
 
   #valueOf(entry: Entry, limits?: GetOptions): Output | Promise<Output> {

@@ -19,6 +19,20 @@ export interface CollectionRecord<Value> {
   readonly error?: unknown;
 }
 
+/** The option with which the reads of a collection return revisions. */
+export interface RevisionOption<Flag extends boolean = boolean> {
+  /**
+   * Also return the `revision` of each record's last change, for the option `modRevision` of a
+   * write. A value comes as `{ value, revision }`. A transaction's own writes have the revision 0.
+   */
+  readonly returnRevision?: Flag;
+}
+
+/** A {@linkcode CollectionRecord}, with `returnRevision` also with its revision. */
+export type ReadRecord<Value, Flag extends boolean> = Flag extends true
+  ? CollectionRecord<Value> & { readonly revision: number }
+  : CollectionRecord<Value>;
+
 /**
  * A {@linkcode Change} with values instead of entries. If `value` is invalid, the change has an
  * `error`, and reading `value` throws that error. The same holds for `previous` and

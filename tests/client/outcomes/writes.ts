@@ -124,6 +124,19 @@ const COLLECTIONS = scenarios(async ({ kv }) => {
   "Collection.expire": (collection) => collection.expire("a", ttlMs),
 });
 
+const REVISION_CHECKS = scenarios(async ({ kv }) => {
+  const collection = kv.collection<number>("v/");
+  const { revision: modRevision } = await collection.put("a", 1);
+  return [{ collection, check: { modRevision } }, () => keysOf(kv)];
+}, {
+  "Collection.put with a revision": ({ collection, check }) =>
+    collection.put("a", 3, check),
+  "Collection.update with a revision": ({ collection, check }) =>
+    collection.update("a", (old) => old! + 1, check),
+  "Collection.delete with a revision": ({ collection, check }) =>
+    collection.delete("a", check),
+});
+
 const MIGRATION = scenarios(async ({ kv }) => {
   const collection = kv.collection<number>("v/");
   // One record more than a batch has.
@@ -688,6 +701,7 @@ export const WRITES: readonly (readonly [string, Scenario])[] = [
   ...REVERTS,
   ...KEYS,
   ...COLLECTIONS,
+  ...REVISION_CHECKS,
   ...MIGRATION,
   ...TENANT_MIGRATION,
   ...INDEXES,
