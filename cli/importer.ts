@@ -21,6 +21,7 @@ import { KIB, LIMITS, MIB } from "../base/limits.ts";
 import { allWrites } from "../base/outcome.ts";
 import { writeAccepted, writeRefused } from "../base/refused_writes.ts";
 import { counted } from "../base/text.ts";
+import type { KeyValueRecord } from "../client/admin/export_format.ts";
 import type { Client } from "../client/client.ts";
 import { LowLevel } from "../client/low_level.ts";
 import {
@@ -30,12 +31,7 @@ import {
 import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
 import { CommandError, UsageError } from "./exit.ts";
 import { isPipe, openFile, streamOf } from "./input.ts";
-import {
-  ExportChecksum,
-  type KeyValueRecord,
-  parseRecord,
-  readLines,
-} from "./json_lines.ts";
+import { ExportChecksum, parseRecord, readLines } from "./json_lines.ts";
 import type { NodeStatus } from "../proto/formats/node_status.ts";
 import type { RefusedKey } from "./refused_keys.ts";
 import { ProgressBar } from "./terminal.ts";

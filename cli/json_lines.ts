@@ -1,16 +1,6 @@
 /**
- * Keys and values as JSON: the lines that `dkv export` writes and `dkv import` reads, and the
- * output of `--json`.
- *
- *     {"revision":1234,"endsWithChecksum":true}
- *     {"key":"user/ann","value":"Ann"}
- *     {"key":"code","value":"42","expiresAt":"2026-12-25T10:15:00.000Z"}
- *     {"keyBase64":"/wA=","valueBase64":"AAEC"}
- *     {"revision":1234,"crc32":2768625435}
- *
- * The first line of an export is a revision that the cluster had reached. Bytes that aren't UTF-8
- * are encoded as base64, in a field with another name, so that an import restores exactly what was
- * exported.
+ * Keys and values as JSON: reading the lines of an export (`client/admin/export_format.ts`), and
+ * the output of `--json`.
  *
  * @module
  */
@@ -18,7 +8,8 @@
 import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
 import { KIB, LIMITS } from "../base/limits.ts";
-import { decodeUtf8, escaped } from "../base/text.ts";
+import { decodeUtf8 } from "../base/text.ts";
+import type { KeyValueRecord } from "../client/admin/export_format.ts";
 import type { Entry } from "../client/client.ts";
 import { bytesField } from "../client/calls/result.ts";
 import { denoKvText } from "./denokv_text.ts";
@@ -38,14 +29,6 @@ const IF_EDITED = "If you have edited it, add --unverified";
 
 const encoder = new TextEncoder();
 
-/** A key and its value. */
-export interface KeyValueRecord {
-  readonly key: Uint8Array;
-  readonly value: Uint8Array;
-  /** When the key expires, as a Unix time; absent if it never does. */
-  readonly expiresAtMs?: number | undefined;
-}
-
 /** Consecutive lines of a file. */
 export interface Lines {
   /** Number of the first line; a file starts with line 1. */
@@ -56,22 +39,12 @@ export interface Lines {
 }
 
 /**
- * Computes and verifies the CRC-32 of an export, which covers the lines from its first line to its
+ * Verifies the CRC-32 of an export, which covers the lines from its first line to its
  * last line. JSON lines from other sources lack these two lines, and aren't checked.
  */
 export class ExportChecksum {
   /** The checksum so far. Null before the first line of an export, and after its last line. */
   #crc: number | null = null;
-
-  /** The first line of an export. */
-  static head(revision: number): string {
-    return JSON.stringify({ revision, endsWithChecksum: true });
-  }
-
-  /** The last line of an export, after all other lines have been added. */
-  tail(revision: number): string {
-    return JSON.stringify({ revision, crc32: this.#crc });
-  }
 
   /**
    * Adds a line to the checksum. If it is the last line of an export, verifies the checksum.
@@ -118,18 +91,6 @@ export function entryJson(
       ? { expiresAt: new Date(expiresAtMs) }
       : lease !== 0n && { lease: lease.toString() },
   };
-}
-
-/** Formats a line of an export, without the newline. */
-export function formatRecord(
-  { key, value, expiresAtMs }: KeyValueRecord,
-): string {
-  const record = {
-    ...bytesField("key", key),
-    ...bytesField("value", value),
-    ...expiresAtMs !== undefined && { expiresAt: new Date(expiresAtMs) },
-  };
-  return escaped(JSON.stringify(record));
 }
 
 /**

@@ -1,13 +1,17 @@
 /**
- * The commands `export` and `import`. `json_lines.ts` defines the format, `exporter.ts` reads the
- * records of an export, and `importer.ts` reads and writes the records of an import.
+ * The commands `export` and `import`. In `client/admin/`, `export_format.ts` defines the format,
+ * and `exporter.ts` reads the records of an export. `importer.ts` reads and writes the records of
+ * an import.
  *
  * @module
  */
 
+import { crc32 } from "node:zlib";
 import { errorOfStep, hasCode } from "../../base/errors.ts";
 import { replaceFile } from "../../base/files.ts";
 import { counted, formatCount } from "../../base/text.ts";
+import { ExportWriter } from "../../client/admin/export_format.ts";
+import { Exporter } from "../../client/admin/exporter.ts";
 import {
   raiseUnusedShards,
   shardStates,
@@ -18,10 +22,8 @@ import { leftOutOfExport } from "../../client/history/left_out.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS, timeoutFlag } from "../connection.ts";
 import { EXIT, exitCodeOf } from "../exit.ts";
-import { Exporter } from "../exporter.ts";
 import { defined, number, text, toggle } from "../flags.ts";
 import { BatchWriter, ImportSource } from "../importer.ts";
-import { ExportChecksum, formatRecord } from "../json_lines.ts";
 import { describeCluster } from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
 import { KEYS_FLAGS, listedKeys, STATE_FLAGS } from "../selection.ts";
@@ -40,6 +42,9 @@ const PATIENT = { timeoutMs: TIMEOUT_MS };
 const LATER_REVISIONS = 1_000_000_000;
 /** The revision of a database or shard in which no key was ever written. */
 const UNUSED_REVISION = 1;
+
+const LEASES_LEFT_OUT =
+  "dkv: without a majority, the expiry times of leases are not exported. dkv backup --data keeps them";
 
 const PATIENT_FLAGS = { ...DATABASE_FLAGS, timeout: timeoutFlag(TIMEOUT_MS) };
 const { json: _, ...EXPORT_FLAGS } = PATIENT_FLAGS;
@@ -74,23 +79,22 @@ export const exporting = command({
     const total = isEverything(range) ? count : null;
     const isHidden = path === undefined && out.isTerminal;
     const progress = new ProgressBar("exporting", { isHidden });
-    const exporter = new Exporter(client);
-    let records = 0;
+    const onNoMajority = () => note(LEASES_LEFT_OUT);
+    const exporter = new Exporter(client, { allowStale, onNoMajority });
+    const writer = new ExportWriter(current, crc32);
     await writeTo(path, out, async (target) => {
-      const listed = { ...keys, ...defined({ revision, allowStale }) };
-      const checksum = new ExportChecksum();
-      const write = (line: string) => {
-        checksum.add(line);
-        return target.line(line);
-      };
-      for await (const record of exporter.records(listed)) {
-        if (records === 0) await write(ExportChecksum.head(current));
-        await write(formatRecord(record));
-        records++;
+      const entries = client.list({
+        ...keys,
+        ...defined({ revision, allowStale }),
+      });
+      for await (const record of exporter.records(entries)) {
+        for (const line of writer.add(record)) await target.line(line);
+        const { records } = writer;
         progress.update(records, total === null ? null : records / total);
       }
-      if (records > 0) await write(checksum.tail(current));
+      for (const line of writer.end()) await target.line(line);
     });
+    const { records } = writer;
     note(summary("exported", { records, seconds: progress.end() }));
     await noteLeftOut(client, { exporter, range });
     return records > 0 ? EXIT.done : EXIT.notFound;

@@ -8,11 +8,11 @@ import {
 } from "@std/assert";
 import { CommandError } from "../../cli/exit.ts";
 import {
-  formatRecord,
   LINE_BYTES_MAX,
   parseRecord,
   readLines,
 } from "../../cli/json_lines.ts";
+import { formatRecord } from "../../client/admin/export_format.ts";
 
 import fc from "fast-check";
 import "../harness/seed.ts";

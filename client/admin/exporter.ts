@@ -1,26 +1,32 @@
 /**
- * Reads the records of `dkv export`. A file can't hold a lease, so a key with a lease gets the time
- * at which its lease would expire.
+ * Turns entries into the records of an export, for `dkv export` and the console. A file can't hold
+ * a lease, so a key with a lease gets the time at which its lease would expire.
  *
  * @module
  */
 
-import { hasCode } from "../base/errors.ts";
-import { toLatin1 } from "../base/latin1.ts";
-import { counted } from "../base/text.ts";
-import type { Client, Entry, ListOptions } from "../client/client.ts";
-import { BRIEFLY } from "../client/history/left_out.ts";
-import { LowLevel } from "../client/low_level.ts";
-import type { NodeStatus } from "../proto/formats/node_status.ts";
-import { shardKeyOf } from "../proto/formats/shard_key.ts";
-import type { KeyValueRecord } from "./json_lines.ts";
-import { note } from "./terminal.ts";
+import { hasCode } from "../../base/errors.ts";
+import { toLatin1 } from "../../base/latin1.ts";
+import { counted } from "../../base/text.ts";
+import { performance } from "../../base/timer.ts";
+import type { NodeStatus } from "../../proto/formats/node_status.ts";
+import { shardKeyOf } from "../../proto/formats/shard_key.ts";
+import type { Client, Entry } from "../client.ts";
+import { BRIEFLY } from "../history/left_out.ts";
+import { LowLevel } from "../low_level.ts";
+import type { KeyValueRecord } from "./export_format.ts";
 
 /** How many expiry times an export asks for at once. */
 const TTL_CALLS_MAX = 32;
 
-const LEASES_LEFT_OUT =
-  "dkv: without a majority, the expiry times of leases are not exported. dkv backup --data keeps them";
+export interface ExporterOptions {
+  /** Go on without the expiry times of leases if the cluster has no majority. */
+  readonly allowStale: boolean;
+  /** Called once, when `allowStale` first leaves out an expiry time. */
+  readonly onNoMajority: () => void;
+  /** Runs each call for a lease, and may repeat it. Default: the call runs once. */
+  readonly pace?: <Result>(call: () => Promise<Result>) => Promise<Result>;
+}
 
 /** What one export needs to find out when a lease expires. */
 interface Reading {
@@ -30,11 +36,11 @@ interface Reading {
    * because the clock of this machine may be wrong.
    */
   readonly originMs: number;
-  readonly allowStale: boolean;
 }
 
 export class Exporter {
   readonly #client: Client;
+  readonly #options: ExporterOptions;
   /**
    * The Unix time at which each lease expires, by shard key and id. All keys of a lease get this
    * one time, so that they still expire together after an import.
@@ -45,25 +51,24 @@ export class Exporter {
   /** False once the cluster has failed to tell when a lease expires, which takes a majority. */
   #hasMajority = true;
 
-  constructor(client: Client) {
+  constructor(client: Client, options: ExporterOptions) {
     this.#client = client;
+    this.#options = options;
   }
 
-  /** Lists keys with their values and expiry times. */
-  async *records(options: ListOptions): AsyncGenerator<KeyValueRecord> {
+  /** Yields the keys of these entries with their values and expiry times. */
+  async *records(
+    listed: AsyncIterable<Entry> | Iterable<Entry>,
+  ): AsyncGenerator<KeyValueRecord> {
     const status = await this.#client.status();
-    const reading = {
-      status,
-      originMs: status.timeMs - performance.now(),
-      allowStale: options.allowStale ?? false,
-    };
+    const reading = { status, originMs: status.timeMs - performance.now() };
     const recordOf = async (entry: Entry) => {
       const expiresAtMs = await this.#expiryOf(entry, reading);
       return { key: entry.keyBytes, value: entry.value, expiresAtMs };
     };
     const entries: Entry[] = [];
     const take = () => Promise.all(entries.splice(0).map(recordOf));
-    for await (const entry of this.#client.list(options)) {
+    for await (const entry of listed) {
       if (isCandidate(entry)) this.#candidates++;
       else if (entries.push(entry) === TTL_CALLS_MAX) yield* await take();
     }
@@ -107,20 +112,20 @@ export class Exporter {
    */
   async #readExpiry(
     entry: Pick<Entry, "keyBytes" | "lease">,
-    { originMs, allowStale }: Reading,
+    { originMs }: Reading,
   ): Promise<number | undefined> {
     if (!this.#hasMajority) return undefined;
+    const { allowStale, onNoMajority, pace = (call) => call() } = this.#options;
     const nowMs = () => Math.round(originMs + performance.now());
     try {
-      const remainingMs = await new LowLevel(this.#client).remainingMs(
-        entry,
-        allowStale ? BRIEFLY : {},
+      const remainingMs = await pace(() =>
+        new LowLevel(this.#client).remainingMs(entry, allowStale ? BRIEFLY : {})
       );
       return nowMs() + remainingMs;
     } catch (error) {
       if (hasCode(error, "LEASE_NOT_FOUND")) return nowMs();
       if (!allowStale) throw error;
-      if (this.#hasMajority) note(LEASES_LEFT_OUT);
+      if (this.#hasMajority) onNoMajority();
       this.#hasMajority = false;
     }
   }
