@@ -17,6 +17,9 @@ export interface Editable {
 }
 
 const ROW_BYTES = 16;
+/** Matches a text, an empty array or object, white space, or a punctuation mark of valid JSON. */
+const JSON_TOKEN_REGEXP =
+  /"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|\s+|[[\]{},:]/g;
 
 /**
  * Chooses the form in which a value is edited. `value` has one code unit per byte. It is edited as
@@ -34,6 +37,33 @@ export function editable(value: string): Editable {
   }
   const hex = rowsOf(value).map(hexOf).join("\n");
   return { form: "hex", text: hex, decode: parseHex };
+}
+
+/**
+ * Shows JSON that is stored in one line with indentation. An edit is stored in one line again, and
+ * an unchanged text as the original bytes. Only white space between tokens is added and removed, so
+ * numbers, escapes and the order of fields stay as they are. Any other value keeps its form.
+ */
+export function withIndentedJson(plain: Editable): Editable {
+  const line = plain.text.trimEnd();
+  const text = plain.form === "text" && !line.includes("\n") &&
+    indentedJson(line);
+  if (!text) return plain;
+  const stored = (edited: string) => {
+    if (edited === text) return plain.text;
+    if (jsonProblem(edited) !== null) return edited;
+    return edited.replace(JSON_TOKEN_REGEXP, withoutSpace) +
+      plain.text.slice(line.length);
+  };
+  return {
+    form: "text",
+    text,
+    decode: (edited) => plain.decode(stored(edited)),
+  };
+}
+
+function withoutSpace(token: string): string {
+  return token.startsWith('"') ? token : token.replace(/\s/g, "");
 }
 
 function parseHex(text: string): string {
@@ -95,7 +125,7 @@ export function indentedJson(text: string): string | null {
   let depth = 0;
   const newLine = () => `\n${"  ".repeat(Math.min(depth, JSON_INDENT_MAX))}`;
   return text.replace(
-    /"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|\s+|[[\]{},:]/g,
+    JSON_TOKEN_REGEXP,
     (token) => {
       if (token === "{" || token === "[") return depth++, token + newLine();
       if (token === "}" || token === "]") return depth--, newLine() + token;

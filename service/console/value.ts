@@ -26,6 +26,7 @@ import {
   hexDump,
   indentedJson,
   jsonProblem,
+  withIndentedJson,
 } from "./editor.ts";
 import {
   download,
@@ -173,7 +174,7 @@ async function save(
 
 export function ValueEditor({ entry, database, onClose }: EditorProps): VNode {
   const library = useLoad(() => import("./code_editor.ts"), []);
-  const [original] = useState(() => editable(entry.value));
+  const [original] = useState(() => withIndentedJson(editable(entry.value)));
   const [text, setText] = useState(original.text);
   const [conflict, setConflict] = useState<Conflict | null>(null);
   const { handler, alert, isBusy: disabled } = useAttempt();
@@ -198,7 +199,9 @@ export function ValueEditor({ entry, database, onClose }: EditorProps): VNode {
     setText(indented);
   });
   const label = isText ? "Value" : "Value, as hexadecimal bytes";
-  const value = isText && text.length < 60 ? text : "VALUE";
+  const value = isText && text.length < 60
+    ? decodeUtf8(fromLatin1(original.decode(text)))!
+    : "VALUE";
   const warning =
     "The value was valid JSON, but your edit isn't. If you save it, programs may be unable to read it. The problem is: ";
   return form(

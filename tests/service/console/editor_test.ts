@@ -9,6 +9,7 @@ import {
   diffLines,
   editable,
   indentedJson,
+  withIndentedJson,
 } from "../../../service/console/editor.ts";
 import { v8Text } from "../../../service/console/v8_text.ts";
 import { latin1, runs } from "../../store/arbitrary.ts";
@@ -33,6 +34,26 @@ Deno.test("console: an edit keeps the bytes that the user hasn't touched", () =>
   );
   assertEquals(editable("a\r\nb").form, "text");
   assertThrows(() => editable("\0").decode("0 0"), SyntaxError);
+});
+
+Deno.test("console: JSON of one line is edited with indentation, and stored without it", () => {
+  const odd = String
+    .raw`{"2":12345678901234567890,"1":1.0,"1":[-0,1e400,{}],"ü":"\u0041 \" ,\n"`;
+  for (const end of ["", "\n", "\r\n"]) {
+    const { text, decode } = withIndentedJson(editable(utf8(`${odd}}${end}`)));
+    assertEquals(text, indentedJson(`${odd}}`));
+    assertEquals(
+      decode(text.replace(/}$/, ', "new": [ ]\n}')),
+      utf8(`${odd},"new":[]}${end}`),
+    );
+    assertEquals(decode("{ no JSON"), "{ no JSON");
+  }
+  const spaced = withIndentedJson(editable('{"a": 1, "b": 2}'));
+  assertEquals(spaced.decode(spaced.text), '{"a": 1, "b": 2}');
+  for (const value of ['{\n\t"a": 1\n}', "[no JSON]", "25", "\x12"]) {
+    const plain = editable(value);
+    assert(withIndentedJson(plain) === plain);
+  }
 });
 
 Deno.test("console: a diff has both texts, and keeps common lines between changes", () => {
