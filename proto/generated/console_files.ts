@@ -71,6 +71,8 @@ import client_admin_change_poller_ts from "../../client/admin/change_poller.ts" 
 import client_admin_clear_ts from "../../client/admin/clear.ts" with { type: "text" };
 import client_admin_cluster_ts from "../../client/admin/cluster.ts" with { type: "text" };
 import client_admin_cluster_summary_ts from "../../client/admin/cluster_summary.ts" with { type: "text" };
+import client_admin_export_format_ts from "../../client/admin/export_format.ts" with { type: "text" };
+import client_admin_exporter_ts from "../../client/admin/exporter.ts" with { type: "text" };
 import client_admin_queue_overview_ts from "../../client/admin/queue_overview.ts" with { type: "text" };
 import client_admin_replica_advice_ts from "../../client/admin/replica_advice.ts" with { type: "text" };
 import client_admin_response_stream_ts from "../../client/admin/response_stream.ts" with { type: "text" };
@@ -90,6 +92,7 @@ import client_calls_span_ts from "../../client/calls/span.ts" with { type: "text
 import client_client_ts from "../../client/client.ts" with { type: "text" };
 import client_collections_collection_ts from "../../client/collections/collection.ts" with { type: "text" };
 import client_collections_collection_prefix_ts from "../../client/collections/collection_prefix.ts" with { type: "text" };
+import client_collections_conditional_writes_ts from "../../client/collections/conditional_writes.ts" with { type: "text" };
 import client_collections_declared_indexes_ts from "../../client/collections/declared_indexes.ts" with { type: "text" };
 import client_collections_difference_ts from "../../client/collections/difference.ts" with { type: "text" };
 import client_collections_edit_ts from "../../client/collections/edit.ts" with { type: "text" };
@@ -280,8 +283,10 @@ import service_console_api_ts from "../../service/console/api.ts" with { type: "
 import service_console_app_ts from "../../service/console/app.ts" with { type: "text" };
 import service_console_chart_ts from "../../service/console/chart.ts" with { type: "text" };
 import service_console_code_editor_ts from "../../service/console/code_editor.ts" with { type: "text" };
+import service_console_crc32_ts from "../../service/console/crc32.ts" with { type: "text" };
 import service_console_display_ts from "../../service/console/display.ts" with { type: "text" };
 import service_console_editor_ts from "../../service/console/editor.ts" with { type: "text" };
+import service_console_field_filter_ts from "../../service/console/field_filter.ts" with { type: "text" };
 import service_console_history_ts from "../../service/console/history.ts" with { type: "text" };
 import service_console_index_form_ts from "../../service/console/index_form.ts" with { type: "text" };
 import service_console_indexes_ts from "../../service/console/indexes.ts" with { type: "text" };
@@ -300,9 +305,12 @@ import service_console_queue_view_ts from "../../service/console/queue_view.ts" 
 import service_console_queues_ts from "../../service/console/queues.ts" with { type: "text" };
 import service_console_record_text_ts from "../../service/console/record_text.ts" with { type: "text" };
 import service_console_records_ts from "../../service/console/records.ts" with { type: "text" };
+import service_console_scan_ts from "../../service/console/scan.ts" with { type: "text" };
+import service_console_scan_view_ts from "../../service/console/scan_view.ts" with { type: "text" };
 import service_console_timeline_ts from "../../service/console/timeline.ts" with { type: "text" };
 import service_console_top_ts from "../../service/console/top.ts" with { type: "text" };
 import service_console_units_ts from "../../service/console/units.ts" with { type: "text" };
+import service_console_url_form_ts from "../../service/console/url_form.ts" with { type: "text" };
 import service_console_v8_text_ts from "../../service/console/v8_text.ts" with { type: "text" };
 import service_console_value_ts from "../../service/console/value.ts" with { type: "text" };
 import service_console_view_ts from "../../service/console/view.ts" with { type: "text" };
@@ -337,6 +345,8 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/admin/clear.ts": client_admin_clear_ts,
   "client/admin/cluster.ts": client_admin_cluster_ts,
   "client/admin/cluster_summary.ts": client_admin_cluster_summary_ts,
+  "client/admin/export_format.ts": client_admin_export_format_ts,
+  "client/admin/exporter.ts": client_admin_exporter_ts,
   "client/admin/queue_overview.ts": client_admin_queue_overview_ts,
   "client/admin/replica_advice.ts": client_admin_replica_advice_ts,
   "client/admin/response_stream.ts": client_admin_response_stream_ts,
@@ -356,6 +366,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/client.ts": client_client_ts,
   "client/collections/collection.ts": client_collections_collection_ts,
   "client/collections/collection_prefix.ts": client_collections_collection_prefix_ts,
+  "client/collections/conditional_writes.ts": client_collections_conditional_writes_ts,
   "client/collections/declared_indexes.ts": client_collections_declared_indexes_ts,
   "client/collections/difference.ts": client_collections_difference_ts,
   "client/collections/edit.ts": client_collections_edit_ts,
@@ -546,8 +557,10 @@ export const MODULES: Readonly<Record<string, string>> = {
   "service/console/app.ts": service_console_app_ts,
   "service/console/chart.ts": service_console_chart_ts,
   "service/console/code_editor.ts": service_console_code_editor_ts,
+  "service/console/crc32.ts": service_console_crc32_ts,
   "service/console/display.ts": service_console_display_ts,
   "service/console/editor.ts": service_console_editor_ts,
+  "service/console/field_filter.ts": service_console_field_filter_ts,
   "service/console/history.ts": service_console_history_ts,
   "service/console/index_form.ts": service_console_index_form_ts,
   "service/console/indexes.ts": service_console_indexes_ts,
@@ -566,9 +579,12 @@ export const MODULES: Readonly<Record<string, string>> = {
   "service/console/queues.ts": service_console_queues_ts,
   "service/console/record_text.ts": service_console_record_text_ts,
   "service/console/records.ts": service_console_records_ts,
+  "service/console/scan.ts": service_console_scan_ts,
+  "service/console/scan_view.ts": service_console_scan_view_ts,
   "service/console/timeline.ts": service_console_timeline_ts,
   "service/console/top.ts": service_console_top_ts,
   "service/console/units.ts": service_console_units_ts,
+  "service/console/url_form.ts": service_console_url_form_ts,
   "service/console/v8_text.ts": service_console_v8_text_ts,
   "service/console/value.ts": service_console_value_ts,
   "service/console/view.ts": service_console_view_ts,

@@ -37,7 +37,7 @@ import {
   orderOf,
   toDefinition,
 } from "./index_form.ts";
-import { currentPlace, href, selectionHref } from "./location.ts";
+import { currentPlace, href, hrefWith, selectionHref } from "./location.ts";
 import { QueryCard } from "./query.ts";
 import type { Sorting } from "./records.ts";
 import {
@@ -129,8 +129,8 @@ export function sortableColumns(
   );
 }
 
-/** Links to the queries of the open folder's indexes; nothing if the folder has none. */
-export function IndexFilters(
+/** Links to the queries of the open folder's indexes, and to the filter that needs no index. */
+export function FilterLinks(
   { prefix, indexes }: IndexesProps,
 ): ComponentChildren {
   const links = (indexes.data ?? [])
@@ -141,7 +141,13 @@ export function IndexFilters(
         `Filter by ${index.name}`,
       )
     );
-  return links.length > 0 && div({ class: "tools" }, links);
+  const { parameters } = currentPlace();
+  const scan = hrefWith({ field: parameters["field"] ?? "" });
+  return div(
+    { class: "tools" },
+    links,
+    a({ href: scan }, "Filter by any field"),
+  );
 }
 
 export function IndexList(

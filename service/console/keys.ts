@@ -38,8 +38,8 @@ import {
   lineOf,
 } from "./display.ts";
 import {
+  FilterLinks,
   type IndexesProps,
-  IndexFilters,
   IndexList,
   SelectedQuery,
   sortableColumns,
@@ -55,6 +55,7 @@ import {
   type RowPage,
   treeLink,
 } from "./records.ts";
+import { filterOf, ScanForm, ScanResults } from "./scan_view.ts";
 import { EDITED_BYTES_MAX, ValueEditor, ValueView } from "./value.ts";
 import {
   badge,
@@ -194,7 +195,7 @@ export function Keys(props: PageProps): ComponentChildren {
     );
   }
   const table = index === undefined
-    ? [h(IndexFilters, shown), h(FolderPanel, { ...shown, key: shown.prefix })]
+    ? [h(FilterLinks, shown), h(FolderPanel, { ...shown, key: shown.prefix })]
     : h(SelectedQuery, shown);
   return div(
     { class: "columns browser with-table" },
@@ -369,16 +370,22 @@ async function folderRows(
   const { nodes, next } = await browse(props, query, signal);
   const kv = await node.client(props.database.name);
   const rowsOf = async (item: Item): Promise<Row[]> => {
-    const { key, isFolder, keys, bytes } = item;
+    const { key, isFolder, keys, bytes, lease } = item;
     if (isFolder) {
       return [{
         kind: "folder",
         key,
+        lease: 0n,
         content: `Folder with ${counted(keys, "key")}`,
       }];
     }
     if (bytes > TABLE_VALUE_BYTES_MAX) {
-      return [{ kind: "key", key, content: `Value of ${sizeText(bytes)}` }];
+      return [{
+        kind: "key",
+        key,
+        lease,
+        content: `Value of ${sizeText(bytes)}`,
+      }];
     }
     const entry = await readEntry(kv, {
       key,
@@ -392,11 +399,8 @@ async function folderRows(
 }
 
 function FolderPanel(props: IndexesProps): VNode {
-  const { database, isStale, prefix, indexes } = props;
-  const { start = "" } = props.parameters;
-  const loadPage = (signal: AbortSignal) =>
-    folderRows(props, { prefix, start }, signal);
-  const page = useLoad(loadPage, [start, isStale]);
+  const { database, isStale, prefix } = props;
+  const filter = filterOf(props.parameters);
   const load = async (signal: AbortSignal) => {
     const kv = await node.client(database.name);
     return kv.count({
@@ -410,17 +414,37 @@ function FolderPanel(props: IndexesProps): VNode {
   const tools = [
     a({ class: "button", href: href("history", { prefix }) }, "History"),
     a({ class: "button", href: href("live", { prefix }) }, "Live"),
-    keys > 0 &&
+    // Above a filtered table, this button would seem to delete only the records of the table.
+    keys > 0 && filter === null &&
     actionButton("Delete", deleteFolderAction(prefix, { database, keys }), ""),
   ];
+  return card(
+    [treeLink(), keyView(prefix)],
+    tools,
+    "field" in props.parameters && h(ScanForm, props),
+    // A scan outlasts a failed count, for example one that the quota has refused.
+    filter === null
+      ? when(loaded, (keys) => h(FolderTable, { ...props, keys }))
+      : h(ScanResults, {
+        ...props,
+        key: JSON.stringify(filter),
+        filter,
+        keys: loaded.data,
+      }),
+  );
+}
+
+function FolderTable(
+  props: IndexesProps & { keys: number },
+): ComponentChildren {
+  const { isStale, prefix, indexes, keys, parameters: { start = "" } } = props;
+  const loadPage = (signal: AbortSignal) =>
+    folderRows(props, { prefix, start }, signal);
+  const page = useLoad(loadPage, [start, isStale]);
   const summary = `This folder has ${counted(keys, "key")}.`;
   const none = "There are no keys here.";
   const sorting = sortableColumns(indexes, prefix);
-  return cardOf(
-    { title: [treeLink(), keyView(prefix)], tools },
-    loaded,
-    () => h(Records, { page, start, folder: prefix, summary, none, sorting }),
-  );
+  return h(Records, { page, start, folder: prefix, summary, none, sorting });
 }
 
 const TTL: FormQuestion = {

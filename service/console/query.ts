@@ -6,15 +6,14 @@
  */
 
 import { h, type VNode } from "preact";
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { fromLatin1 } from "../../base/latin1.ts";
+import { useState } from "preact/hooks";
 import { counted } from "../../base/text.ts";
 import type { IndexFilter } from "../../client/operations/index_query.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { pathOfField } from "../../proto/formats/index_field.ts";
 import { type Action, actionButton, commandLine } from "./action.ts";
 import { node } from "./api.ts";
-import { bytesOf, indexCommand, keyView } from "./display.ts";
+import { indexCommand, keyView } from "./display.ts";
 import {
   type Index,
   type Order,
@@ -22,7 +21,7 @@ import {
   toDefinition,
   typedValue,
 } from "./index_form.ts";
-import { href, hrefWith, type Parameters, selectionHref } from "./location.ts";
+import { href, hrefWith, selectionHref } from "./location.ts";
 import {
   entryRow,
   PAGE_ROWS,
@@ -30,13 +29,13 @@ import {
   type Sorting,
   treeLink,
 } from "./records.ts";
+import { textOf, useUrlForm } from "./url_form.ts";
 import {
   card,
   isNarrow,
   labeled,
   note,
   type PageProps,
-  reload,
   tags,
   useLoad,
 } from "./view.ts";
@@ -73,10 +72,6 @@ interface Words {
   readonly "starts-with": string | false;
   readonly from: string | false;
   readonly to: string | false;
-}
-
-function textOf(parameters: Parameters, name: string): string {
-  return new TextDecoder().decode(fromLatin1(parameters[name] ?? ""));
 }
 
 function wordsOf({ index, parameters }: QueryProps): Words {
@@ -204,19 +199,6 @@ export function QueryCard(props: QueryProps): VNode {
 }
 
 function QueryForm({ index, parameters }: QueryProps): VNode {
-  const ref = useRef<HTMLFormElement>(null);
-  // Without the reset, the form would keep the texts of a later query when the user goes back.
-  useLayoutEffect(() => ref.current!.reset(), [parameters]);
-  const onSubmit = (event: Event) => {
-    event.preventDefault();
-    const entered: Record<string, string | undefined> = { start: undefined };
-    new FormData(event.target as HTMLFormElement).forEach((text, name) => {
-      entered[name] = bytesOf(String(text)) || undefined;
-    });
-    const url = hrefWith(entered);
-    if (url === location.hash) reload();
-    else location.assign(url);
-  };
   const shared = (name: string) => (
     { name, defaultValue: textOf(parameters, name), spellcheck: false }
   );
@@ -231,7 +213,7 @@ function QueryForm({ index, parameters }: QueryProps): VNode {
     return option(state, value || "as in the index");
   });
   return form(
-    { class: "bar fields query", onSubmit, ref },
+    { class: "bar fields query", ...useUrlForm(parameters) },
     index.fields.map(pathOfField).map((path, at) =>
       field(`${path} equals`, input(shared(`equals${at}`)))
     ),

@@ -8,11 +8,12 @@ import type { ComponentChildren, VNode } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { counted } from "../../base/text.ts";
 import type { Entry } from "../../client/calls/result.ts";
+import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import { type Bytes, toShown } from "./api.ts";
-import { keyText, preview } from "./display.ts";
+import { expiryText, keyText, preview } from "./display.ts";
 import { href, hrefWith, selectionHref } from "./location.ts";
 import { cellLine, cellOf, fieldsOf } from "./record_text.ts";
-import { empty, type Loaded, note, reload, tags, when } from "./view.ts";
+import { badge, empty, type Loaded, note, reload, tags, when } from "./view.ts";
 
 const { a, button, code, div, span, table, tbody, td, th, thead, tr } = tags;
 
@@ -23,6 +24,8 @@ const COLUMNS_MAX = 200;
 export interface Row {
   readonly kind: "key" | "folder";
   readonly key: Bytes;
+  /** 0n for a folder, and for a key that doesn't expire. */
+  readonly lease: LeaseOrDeadline;
   /** The JSON of each field, or a text that spans all columns. */
   readonly content: ReadonlyMap<string, string> | string;
 }
@@ -37,7 +40,7 @@ export function entryRow(stored: Entry): Row {
   const entry = toShown(stored);
   const fields = fieldsOf(entry.value);
   const content = fields?.size ? fields : preview(entry);
-  return { kind: "key", key: entry.key, content };
+  return { kind: "key", key: entry.key, lease: entry.lease, content };
 }
 
 /** By field: where a click on its column leads, and its order if it sorts the table now. */
@@ -68,7 +71,7 @@ export function Records(
   if (next !== "") earlier.set(next, start);
   const shown = useMemo(
     () => rows.length > 0 ? tableOf(rows, { folder, sorting }) : empty(none),
-    [page.data, JSON.stringify([...sorting])],
+    [page.data, none, JSON.stringify([...sorting])],
   );
   const back = start === "" || earlier.has(start) ? "Previous" : "First";
   return [
@@ -113,12 +116,14 @@ function tableOf(
     return { name, class: isNumeric ? "number" : undefined };
   });
   const headings = columns.map((column) => heading(column, sorting));
+  const hasExpiry = rows.some(({ lease }) => lease !== 0n);
   const head = tr(
     null,
     th(null, "Key"),
+    hasExpiry && th({ class: "expiry" }, "Expiry"),
     headings.length > 0 ? headings : th(null, "Value"),
   );
-  const body = rows.map((row) => rowView(row, { columns, folder }));
+  const body = rows.map((row) => rowView(row, { columns, folder, hasExpiry }));
   const further = names.length - columns.length;
   return [
     div(
@@ -152,8 +157,12 @@ export function treeLink(): VNode {
 }
 
 function rowView(
-  { kind, key, content }: Row,
-  { columns, folder }: { columns: readonly Column[]; folder: Bytes },
+  { kind, key, lease, content }: Row,
+  { columns, folder, hasExpiry }: {
+    columns: readonly Column[];
+    folder: Bytes;
+    hasExpiry: boolean;
+  },
 ): VNode {
   const href = selectionHref(kind, key);
   const name = keyText(key, folder) || "(this prefix)";
@@ -167,6 +176,7 @@ function rowView(
   return tr(
     { onClick },
     th({ scope: "row" }, a({ href, title: name }, code(null, name))),
+    hasExpiry && expiryCell(lease),
     typeof content === "string"
       ? td(
         { class: "whole", colSpan: columns.length || 1 },
@@ -174,6 +184,12 @@ function rowView(
       )
       : columns.map((column) => cellView(column, content.get(column.name))),
   );
+}
+
+function expiryCell(lease: LeaseOrDeadline): VNode {
+  if (lease === 0n) return td(null);
+  const cell = { class: "expiry", "data-heading": "Expiry" };
+  return td(cell, badge(expiryText(lease)));
 }
 
 /** The cell of a missing field is empty. */

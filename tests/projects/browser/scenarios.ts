@@ -10,7 +10,12 @@ import { LIMITS } from "../../../base/limits.ts";
 import { Admin } from "../../../client/admin.ts";
 import { encodeKey } from "../../../proto/formats/denokv_key.ts";
 import { encodeStoredValue } from "../../../proto/formats/denokv_value.ts";
-import { type Client, connect, GiveUpError } from "../../../client/client.ts";
+import {
+  type Client,
+  connect,
+  type Entry,
+  GiveUpError,
+} from "../../../client/client.ts";
 import { eventually, TestCluster } from "../../harness/cluster.ts";
 import { run } from "../../harness/dkv.ts";
 import { bytes } from "../../harness/load.ts";
@@ -242,6 +247,88 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await kv.deleteRange({ prefix: "trips/" });
   },
 
+  async "find 18 of 30,000 records without an index, and download them"(
+    { cluster, kv, tab, dkv },
+  ) {
+    await kv.databases.create("sales");
+    await using sales = await connect(cluster.addresses, {
+      tls: cluster.tls,
+      timeoutMs: 30_000,
+      database: "sales",
+    });
+    const keyOf = (at: number) => `order/${String(at).padStart(5, "0")}`;
+    // The first and the last key, and the keys on both sides of the end of a page.
+    const failed = [
+      0,
+      999,
+      1000,
+      ...Array.from({ length: 14 }, (_, at) => 2001 * (at + 1)),
+      29_999,
+    ];
+    for (let first = 0; first < 30_000; first += 1000) {
+      const batch = sales.atomic();
+      for (let at = first; at < first + 1000; at++) {
+        const status = failed.includes(at) ? "failed" : "paid";
+        const order =
+          `{"id":9007199254740993${at},"status":"${status}","city":"Zürich"}`;
+        batch.put(keyOf(at), order, at === 999 ? { ttlMs: 3_600_000 } : {});
+      }
+      await batch.commit();
+    }
+    const expected = await sales.getMany(failed.map(keyOf));
+
+    // This quota is too small for the scan, which waits instead of failing.
+    await kv.databases.setQuota("sales", { requestsPerSecond: 1 });
+    await tab.go("keys?database=sales&folder=order/");
+    await tab.follow("Filter by any field");
+    await tab.fill("Field", "status");
+    await tab.fill("Value", "failed");
+    await tab.press("Find");
+    await tab.see(/keys\. Waiting for the database's quota/);
+    await tab.press("Stop");
+    await tab.see(/keys\. Stopped\.$/);
+    await kv.databases.setQuota("sales", { requestsPerSecond: 0 });
+    await tab.press("Continue");
+    await tab.see("Found 18 records in 30,000 keys.");
+    const table = tab.page.getByRole("table", { name: "Records" });
+    const keys = await table.getByRole("rowheader").allInnerTexts();
+    assertEquals(keys.map((key) => `order/${key}`), failed.map(keyOf));
+    await tab.see(/^TTL \d+ min/, table.getByRole("row", { name: "00999" }));
+    assertEquals(
+      await tab.page.getByRole("button", { name: /^Delete/ }).count(),
+      0,
+    );
+    await tab.assertAccessible();
+
+    const [file] = await Promise.all([
+      tab.page.waitForEvent("download"),
+      tab.press("Download 18 records"),
+    ]);
+    const path = cluster.path(file.suggestedFilename());
+    await file.saveAs(path);
+    assertMatch(
+      await Deno.readTextFile(path),
+      /^{"revision":.*"crc32":\d+}\n$/s,
+    );
+    await dkv(`dkv import ${path} --database default`);
+    const contents = (entries: readonly (Entry | null)[]) =>
+      entries.map((entry) => [entry?.key, entry?.text(), entry?.expiresAtMs]);
+    const imported = await kv.list({ prefix: "order/" }).toArray();
+    assertEquals(contents(imported), contents(expected));
+
+    // Many matches come in pages.
+    await tab.fill("Value", "paid");
+    await tab.press("Find");
+    await tab.see("Found 29,982 records in 30,000 keys.");
+    await tab.press("Next page");
+    await table.getByRole("link", { name: "00026" }).waitFor();
+    await tab.follow("Show all");
+    await tab.see("This folder has 30,000 keys.");
+    await tab.go("keys?database=default");
+    await kv.deleteRange({ prefix: "order/" });
+    await kv.databases.delete("sales");
+  },
+
   async "create, edit with a conflict, and delete"({ kv, tab }) {
     await kv.put("motd", "\ufeffone\r\ntwo\r\n", { ttlMs: 3_600_000 });
     const { lease } = (await kv.get("motd"))!;
@@ -429,18 +516,30 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await kv.put("cfg:taken", "x");
     await tab.go("keys?key=cfg:a");
     await tab.press("Edit");
-    await tab.see("12345678901234567890", tab.page.locator(".cm-editor"));
+    await tab.see('"id": 12345678901234567890', tab.page.locator(".cm-editor"));
+    await tab.page.getByRole("textbox", { name: "Value" }).press("Control+End");
+    await tab.page.keyboard.press("ArrowLeft");
+    await tab.page.keyboard.insertText(', "x": [1.0]');
     await tab.press("Format");
+    await tab.page.locator(".cm-line").nth(5).waitFor();
+    await tab.press("Save");
+    await tab.see('"x": [', tab.page.locator("pre.value"));
+    assertEquals(
+      await stored("cfg:a"),
+      '{"id":12345678901234567890,"x":[1.0]}',
+    );
+    await tab.press("Edit");
     await tab.page.locator(".cm-line").nth(2).waitFor();
     await tab.page.getByRole("textbox", { name: "Value" }).press("Control+End");
     await tab.page.keyboard.type(",");
     await tab.press("Save");
     await tab.see("The value was valid JSON");
     await tab.assertAccessible();
-    assertEquals((await kv.get("cfg:a"))?.version, 1);
+    assertEquals((await kv.get("cfg:a"))?.version, 2);
     await tab.press("Save anyway");
     await tab.see("},", tab.page.locator("pre.value"));
-    const edited = '{\n  "id": 12345678901234567890\n},';
+    const edited =
+      '{\n  "id": 12345678901234567890,\n  "x": [\n    1.0\n  ]\n},';
     assertEquals(await stored("cfg:a"), edited);
     assertEquals(
       await tab.act("TTL", "Change", { TTL: "7200" }),
@@ -891,6 +990,15 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.signIn("ann", "pear");
     await tab.follow("shop/items/");
     assertEquals(await tab.page.locator(".tree > ul > li").count(), 1);
+    await tab.go("keys?folder=shop/&field=id&value=null");
+    await tab.see(/permission/, tab.page.locator(".selection"));
+    await tab.go(
+      "keys?folder=shop/items/&field=id&comparison=is%20at%20least&value=1",
+    );
+    await Promise.all([
+      tab.page.waitForEvent("download"),
+      tab.press("Download 1 record"),
+    ]);
     await tab.follow(/^pear/);
     await tab.press("Edit");
     await tab.press("Save");
