@@ -41,7 +41,7 @@ import {
   shortened,
   tuplesOf,
 } from "./index_entry.ts";
-import { isDescending } from "./index_field.ts";
+import { fieldText, isDescending } from "./index_field.ts";
 import { extremesOfType, invertBytes, textPrefixOf } from "./index_value.ts";
 import type { EntryRules } from "./record_fields.ts";
 
@@ -262,7 +262,8 @@ export function rangesOf(filter: Filter, index: IndexShape): SelectedRange[] {
   const headFields = filter.equals.length + (alternatives[0]?.length ?? 0);
   const used = headFields + (edges === null ? 0 : 1);
   if (used > index.fields.length) {
-    const { length } = index.fields, names = index.fields.join(", ");
+    const { length } = index.fields;
+    const names = index.fields.map(fieldText).join(", ");
     throw invalid(
       `The query has values for ${used} fields, but the index has only ${length}: ${names}`,
     );

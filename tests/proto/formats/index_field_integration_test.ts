@@ -69,6 +69,11 @@ clusterTest(
       `${query} --fields=-score,-at`,
       /^r\/eve\nr\/ann\nr\/bob\s*$/,
     );
+    await cli.exits(
+      `${query} --fields=-score,at --unique --equals 9 --equals a`,
+      4,
+      /-score, at/,
+    );
     assertEquals(await rankingOf(results), RANKING);
     await cli.exits("index create x --prefix r/ --fields a,-a", 4, /twice/);
 
