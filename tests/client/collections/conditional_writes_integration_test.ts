@@ -2,8 +2,9 @@
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { z } from "zod";
-import { connect } from "../../../client/client.ts";
+import { type Client, connect } from "../../../client/client.ts";
 import type { StandardSchema } from "../../../client/collections/schema.ts";
+import { CommandLine } from "../../cli/command_line.ts";
 import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
 import { rejectsWith } from "../helpers.ts";
 
@@ -253,5 +254,38 @@ clusterTest(
     for (const save of saved) {
       assertEquals([(await save()).ok, (await save()).ok], [true, false]);
     }
+  },
+);
+
+clusterTest(
+  "collection: after a revert or a restore, a revision fits only the state that it was read with",
+  ONE_NODE,
+  async (cluster) => {
+    const cli = new CommandLine(cluster);
+    const backup = cluster.path("backup");
+    const pagesOf = (kv: Client) => kv.collection("page/", Page);
+    const isSaved = async (kv: Client, modRevision: number) =>
+      (await pagesOf(kv).put("a", { title: "saved" }, { modRevision })).ok;
+    const open = (database: string) =>
+      connect(cluster.addresses, { database, timeoutMs: 30_000 });
+    await cli.prints("database create wiki");
+    await using wiki = await open("wiki");
+    const first = await pagesOf(wiki).put("a", { title: "first" });
+    await cli.prints(`backup '${backup}'`);
+    const second = await pagesOf(wiki).put("a", { title: "second" });
+
+    await cli.prints(
+      `revert --database wiki --prefix page/ --revision ${first.revision}`,
+    );
+    assertEquals((await pagesOf(wiki).get("a"))?.title, "first");
+    assertEquals(await isSaved(wiki, first.revision), false);
+    assertEquals(await isSaved(wiki, second.revision), false);
+
+    await cli.prints(`restore '${backup}' --database wiki --as restored`);
+    await using restored = await open("restored");
+    assertEquals(await isSaved(restored, second.revision), false);
+    assertEquals(await isSaved(restored, first.revision), true);
+    // The backup lacks the second write, whose revision the new write must not get.
+    assertEquals(await isSaved(restored, second.revision), false);
   },
 );
