@@ -9,7 +9,7 @@ import {
 import { hasCode } from "../../base/errors.ts";
 import { counted } from "../../base/text.ts";
 import { Admin } from "../../client/admin.ts";
-import { connect } from "../../client/client.ts";
+import { connect, type Keyspace } from "../../client/client.ts";
 import { History } from "../../client/history.ts";
 import { eventually } from "../harness/cluster.ts";
 import { Proxy } from "../harness/proxy.ts";
@@ -24,34 +24,80 @@ import {
 
 const NOTHING = { reverted: 0, conflicts: 0, skipped: 0, refused: [] };
 
+/** Gives each key the fate that its name says, and returns the revisions around the changes. */
+async function changeAndDelete(
+  ann: Keyspace,
+  lease: bigint,
+): Promise<{ since: number; until: number }> {
+  const names = [
+    "again",
+    "changed",
+    "earlier",
+    "later",
+    "moved",
+    "updated",
+  ];
+  await Promise.all(names.map((key) => ann.put(key, "old")));
+  await ann.put("leased", "old", { lease });
+  const { revision: since = 0 } = await ann.delete("earlier");
+  for (const key of ["changed", "created", "short", "updated"]) {
+    await ann.put(key, "new");
+  }
+  await ann.put("expired", "new", { ttlMs: 1 });
+  await eventually("the delete of the expired key", async () => {
+    const { value } = await new History(ann).versions("expired").next();
+    return value?.entry === null;
+  });
+  await ann.rename("moved", "renamed");
+  await ann.deleteMany(["again", "leased", "short", "updated"]);
+  const { revision: until } = await ann.put("again", "new");
+  await ann.delete("later");
+  return { since, until };
+}
+
+/** Deletes keys of every kind and creates them again. Returns the revision before the deletes. */
+async function deleteAndCreateAgain(
+  eve: Keyspace,
+  lease: bigint,
+): Promise<number> {
+  const plain = ["gone", "kept", "later", "now leased", "same"];
+  await Promise.all(plain.map((key) => eve.put(key, "100")));
+  await eve.put("leased", "100", { lease });
+  await eve.put("ttl", "100", { ttlMs: 600_000 });
+  const { revision: since } = await eve.put("expired", "100", {
+    ttlMs: 1,
+  });
+  await eventually(
+    "the expiry",
+    async () => await eve.get("expired") === null,
+  );
+  await eve.put("new", "100");
+  await eve.deleteRange({ prefix: "" });
+  for (
+    const key of [
+      "expired",
+      "gone",
+      "kept",
+      "later",
+      "leased",
+      "new",
+      "ttl",
+    ]
+  ) {
+    await eve.put(key, "5");
+  }
+  await eve.put("now leased", "5", { lease });
+  await eve.put("same", "100");
+  await eve.deleteMany(["gone", "later"]);
+  return since;
+}
+
 clientSteps("history", {
   "deletedOnly brings back deleted keys, and changes no other": inEachKind(
     async (kv) => {
       const ann = kv.tenants.of("ann");
-      const names = [
-        "again",
-        "changed",
-        "earlier",
-        "later",
-        "moved",
-        "updated",
-      ];
-      await Promise.all(names.map((key) => ann.put(key, "old")));
       await using lease = await ann.lease({ ttlMs: 60_000 });
-      await ann.put("leased", "old", { lease: lease.id });
-      const { revision: since = 0 } = await ann.delete("earlier");
-      for (const key of ["changed", "created", "short", "updated"]) {
-        await ann.put(key, "new");
-      }
-      await ann.put("expired", "new", { ttlMs: 1 });
-      await eventually("the delete of the expired key", async () => {
-        const { value } = await new History(ann).versions("expired").next();
-        return value?.entry === null;
-      });
-      await ann.rename("moved", "renamed");
-      await ann.deleteMany(["again", "leased", "short", "updated"]);
-      const { revision: until } = await ann.put("again", "new");
-      await ann.delete("later");
+      const { since, until } = await changeAndDelete(ann, lease.id);
 
       const diff = await new History(ann).diff({
         prefix: "",
@@ -108,35 +154,7 @@ clientSteps("history", {
         const eve = kv.tenants.of("eve");
         const history = new History(eve);
         await using lease = await eve.lease({ ttlMs: 60_000 });
-        const plain = ["gone", "kept", "later", "now leased", "same"];
-        await Promise.all(plain.map((key) => eve.put(key, "100")));
-        await eve.put("leased", "100", { lease: lease.id });
-        await eve.put("ttl", "100", { ttlMs: 600_000 });
-        const { revision: since } = await eve.put("expired", "100", {
-          ttlMs: 1,
-        });
-        await eventually(
-          "the expiry",
-          async () => await eve.get("expired") === null,
-        );
-        await eve.put("new", "100");
-        await eve.deleteRange({ prefix: "" });
-        for (
-          const key of [
-            "expired",
-            "gone",
-            "kept",
-            "later",
-            "leased",
-            "new",
-            "ttl",
-          ]
-        ) {
-          await eve.put(key, "5");
-        }
-        await eve.put("now leased", "5", { lease: lease.id });
-        await eve.put("same", "100");
-        await eve.deleteMany(["gone", "later"]);
+        const since = await deleteAndCreateAgain(eve, lease.id);
         const diff = await history.diff({
           prefix: "",
           since,

@@ -5,10 +5,36 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { clusterTest } from "../harness/cluster.ts";
+import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import { connect, Users } from "../../mod.ts";
 
 const PASSWORDS = ["password-one", "password-two", "password-wrong"] as const;
+
+/**
+ * Sends each password in calls that succeed and in calls that fail. Afterwards, Ann has the second
+ * password. Returns the access token of a new user `web`.
+ */
+async function usePasswords(cluster: TestCluster): Promise<string> {
+  const { ca } = cluster.tls;
+  const [first, second, wrong] = PASSWORDS;
+  await using root = await connect(cluster.addresses, { tls: cluster.tls });
+  const users = new Users(root);
+  await users.add("ann", first);
+  await users.add("ann", second).catch(() => {});
+  const login = (password: string) =>
+    connect(cluster.addresses, { tls: { ca }, user: "ann", password })
+      .then((kv) => kv.close(), () => {});
+  await login(first);
+  await login(wrong);
+  await connect(cluster.addresses, {
+    tls: { ca },
+    user: first,
+    password: "ann",
+  }).catch(() => {});
+  await users.setPassword("ann", second);
+  await users.setPassword("nobody", second).catch(() => {});
+  return await users.addTokenUser("web", { database: "default" });
+}
 
 clusterTest(
   "secrets: the logs and files of a node contain no password, token or key",
@@ -20,29 +46,9 @@ clusterTest(
   },
   async (cluster) => {
     const { ca } = cluster.tls;
-    const [first, second, wrong] = PASSWORDS;
-    let userToken: string;
-    {
-      await using root = await connect(cluster.addresses, { tls: cluster.tls });
-      const users = new Users(root);
-      await users.add("ann", first);
-      await users.add("ann", second).catch(() => {});
-      const login = (password: string) =>
-        connect(cluster.addresses, { tls: { ca }, user: "ann", password })
-          .then((kv) => kv.close(), () => {});
-      await login(first);
-      await login(wrong);
-      await connect(cluster.addresses, {
-        tls: { ca },
-        user: first,
-        password: "ann",
-      }).catch(() => {});
-      await users.setPassword("ann", second);
-      await users.setPassword("nobody", second).catch(() => {});
-      userToken = await users.addTokenUser("web", { database: "default" });
-    }
+    const userToken = await usePasswords(cluster);
     const call = "Users.LogIn";
-    const request = { user: "ann", password: second };
+    const request = { user: "ann", password: PASSWORDS[1] };
     const { token } = await cluster.call<{ token: string }>(
       "node1",
       call,

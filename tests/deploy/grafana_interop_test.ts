@@ -2,11 +2,45 @@
 
 import { assertEquals, assertRejects } from "@std/assert";
 import { Admin } from "../../client/admin.ts";
-import { connect } from "../../client/client.ts";
+import { type Client, connect } from "../../client/client.ts";
 import DASHBOARD from "../../config/deploy/grafana.json" with { type: "json" };
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { programTest } from "../harness/programs.ts";
 import { Prometheus } from "../harness/prometheus.ts";
+
+/** The first query of a panel. */
+function queryOf(title: string): string {
+  return DASHBOARD.panels.find((panel) => panel.title === title)!.targets[0]!
+    .expr;
+}
+
+/** Returns a function that makes calls through each API, so that the panels of rates have data. */
+async function trafficFor(
+  cluster: TestCluster,
+  kv: Client,
+): Promise<() => Promise<void>> {
+  const post = (url: string | URL, init: RequestInit) =>
+    fetch(url, { method: "POST", ...init });
+  const base = cluster.httpUrl("node1");
+  const metadata = await post(base, {
+    headers: { authorization: "Bearer development" },
+    body: '{"supportedVersions":[2]}',
+  });
+  const { endpoints: [endpoint], token, databaseId } = await metadata.json();
+  return async () => {
+    const headers = {
+      authorization: `Bearer ${token}`,
+      "x-denokv-version": "2",
+      "x-denokv-database-id": databaseId,
+    };
+    const url = new URL(`${endpoint.url}/snapshot_read`, base);
+    await (await post(url, { headers })).bytes();
+    await kv.queue("mail").enqueue("hello");
+    await kv.count();
+    const gateway = `http://${cluster.address("node1")}/v3/kv/put`;
+    await (await post(gateway, { body: '{"key":"YQ=="}' })).text();
+  };
+}
 
 programTest(
   ["prometheus"],
@@ -27,8 +61,6 @@ programTest(
       prometheus.valuesOf(
         query.replaceAll("$job", "any").replaceAll("$__rate_interval", "1m"),
       );
-    const queryOf = (title: string) =>
-      DASHBOARD.panels.find((panel) => panel.title === title)!.targets[0]!.expr;
 
     await kv.databases.create("shop", { quota: { keys: 1 } });
     await using shop = await connect(cluster.addresses, {
@@ -60,27 +92,7 @@ programTest(
       async () => (await valuesOf(refusals))[0] === 1,
     );
 
-    const post = (url: string | URL, init: RequestInit) =>
-      fetch(url, { method: "POST", ...init });
-    const base = cluster.httpUrl("node1");
-    const metadata = await post(base, {
-      headers: { authorization: "Bearer development" },
-      body: '{"supportedVersions":[2]}',
-    });
-    const { endpoints: [endpoint], token, databaseId } = await metadata.json();
-    const use = async () => {
-      const headers = {
-        authorization: `Bearer ${token}`,
-        "x-denokv-version": "2",
-        "x-denokv-database-id": databaseId,
-      };
-      const url = new URL(`${endpoint.url}/snapshot_read`, base);
-      await (await post(url, { headers })).bytes();
-      await kv.queue("mail").enqueue("hello");
-      await kv.count();
-      const gateway = `http://${cluster.address("node1")}/v3/kv/put`;
-      await (await post(gateway, { body: '{"key":"YQ=="}' })).text();
-    };
+    const use = await trafficFor(cluster, kv);
     for (const { title, targets } of DASHBOARD.panels) {
       for (const { expr } of targets) {
         await eventually(`${title}: ${expr}`, async () => {

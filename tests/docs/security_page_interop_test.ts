@@ -12,6 +12,35 @@ import { blocksOf, wordsOf } from "../harness/markdown.ts";
 /** Commands until three nodes use TLS and the administrator has connected. */
 const SETUP_COMMANDS_MAX = 4;
 
+/** Runs a command of the page with more arguments, and returns its output. */
+async function dkv(line: string, more: readonly string[]): Promise<string> {
+  const [, input, command = line] = line.match(/^echo "(.*)" \| (.*)$/) ??
+    [];
+  const words = wordsOf(command.replace("deno task dkv --", "dkv"));
+  assertEquals(words[0], "dkv", line);
+  const result = await run([...words.slice(1), ...more], {
+    ...(input !== undefined && { input: `${input}\n` }),
+  });
+  if (result.code !== 0) throw new Error(`${line}: ${result.err}`);
+  return result.out;
+}
+
+/** Runs the page's command for etcdctl, and then one as the administrator in `certs`. */
+async function checkEtcdctl(line: string, certs: string): Promise<void> {
+  const [command = "", ...args] = wordsOf(line.replace("\\\n", ""));
+  const put = await outcomeOf(args, { command, env: { ETCDCTL_API: "3" } });
+  assertEquals(put.stdout, "OK\n", put.stderr);
+  // With `--cluster`, it connects to the addresses that the node returns.
+  const identity = ["--cert", "client.crt", "--key", "client.key"]
+    .map((one) => one.startsWith("--") ? one : `${certs}/admin/${one}`);
+  const connection = args.slice(0, args.indexOf("--user"));
+  const all = await outcomeOf(
+    [...connection, ...identity, "endpoint", "health", "--cluster"],
+    { command, env: { ETCDCTL_API: "3" } },
+  );
+  assertEquals(all.code, 0, all.stderr);
+}
+
 needs(
   [...CLUSTER_NEEDS, "run"],
   "security: the commands and the program of docs/security.md work",
@@ -30,18 +59,6 @@ needs(
       oneDatabase = "",
     ] = blocksOf(page, "sh");
 
-    /** Runs `dkv` with these nodes and folders in place of the default ones. */
-    const dkv = async (line: string, more: readonly string[]) => {
-      const [, input, command = line] = line.match(/^echo "(.*)" \| (.*)$/) ??
-        [];
-      const words = wordsOf(command.replace("deno task dkv --", "dkv"));
-      assertEquals(words[0], "dkv", line);
-      const result = await run([...words.slice(1), ...more], {
-        ...(input !== undefined && { input: `${input}\n` }),
-      });
-      if (result.code !== 0) throw new Error(`${line}: ${result.err}`);
-      return result.out;
-    };
     const admin = ["--certs", `${certs}/admin`, "--endpoints", endpoints];
 
     const commands = setup.trimEnd().split("\n");
@@ -93,20 +110,7 @@ needs(
     );
 
     if (missingProgram("etcdctl") === null) {
-      const [command = "", ...args] = wordsOf(
-        local(etcdctl).replace("\\\n", ""),
-      );
-      const put = await outcomeOf(args, { command, env: { ETCDCTL_API: "3" } });
-      assertEquals(put.stdout, "OK\n", put.stderr);
-      // With `--cluster`, it connects to the addresses that the node returns.
-      const identity = ["--cert", "client.crt", "--key", "client.key"]
-        .map((one) => one.startsWith("--") ? one : `${certs}/admin/${one}`);
-      const connection = args.slice(0, args.indexOf("--user"));
-      const all = await outcomeOf(
-        [...connection, ...identity, "endpoint", "health", "--cluster"],
-        { command, env: { ETCDCTL_API: "3" } },
-      );
-      assertEquals(all.code, 0, all.stderr);
+      await checkEtcdctl(local(etcdctl), certs);
     }
   },
 );

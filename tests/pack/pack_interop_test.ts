@@ -365,6 +365,30 @@ async function checkCommandLine(project: PackedProject): Promise<void> {
   );
 }
 
+/** Installs both packages and the tools of the test, and checks the packages' manifests. */
+async function installAndLint(project: PackedProject): Promise<void> {
+  const packages = Array.from(
+    Deno.readDirSync(project.path),
+    ({ name }) => `./${name}`,
+  );
+  const tools = ["typescript", "esbuild"].map(toolVersion);
+  const install = ["install", "--ignore-scripts", "--loglevel=error"];
+  await project.run(
+    "npm",
+    ...install,
+    ...packages,
+    ...tools,
+    NODE_TYPES,
+    JEST,
+    PUBLINT,
+    ATTW,
+  );
+  for (const file of packages) {
+    await project.run("npx", "--no-install", "publint", file, "--strict");
+    await project.run("npx", "--no-install", "attw", file);
+  }
+}
+
 needs(
   [...CLUSTER_NEEDS, "node", "npm"],
   "pack: both packages work without install scripts, on each runtime and bundled",
@@ -373,26 +397,7 @@ needs(
     const project = await PackedProject.create(t, dir);
     if (project === null) return;
     const { nodes, endpoints } = project;
-    const packages = Array.from(
-      Deno.readDirSync(project.path),
-      ({ name }) => `./${name}`,
-    );
-    const tools = ["typescript", "esbuild"].map(toolVersion);
-    const install = ["install", "--ignore-scripts", "--loglevel=error"];
-    await project.run(
-      "npm",
-      ...install,
-      ...packages,
-      ...tools,
-      NODE_TYPES,
-      JEST,
-      PUBLINT,
-      ATTW,
-    );
-    for (const file of packages) {
-      await project.run("npx", "--no-install", "publint", file, "--strict");
-      await project.run("npx", "--no-install", "attw", file);
-    }
+    await installAndLint(project);
     checkClient(project);
     checkPages(project);
     await bundleForBrowsers(project);

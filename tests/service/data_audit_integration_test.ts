@@ -48,6 +48,52 @@ const rangeOf = (name: string) => ({
 const done = (action: string, changed: number) =>
   `${action} user=anonymous result=done changed=${changed}`;
 
+/** Calls etcd's API, and ignores the response. */
+async function callEtcd(
+  cluster: TestCluster,
+  path: string,
+  body: object,
+): Promise<void> {
+  const url = `http://${cluster.address("node1")}/v3/${path}`;
+  await (await fetch(url, { method: "POST", body: JSON.stringify(body) }))
+    .text();
+}
+
+/** Enables authentication, and stops the node to get the last counts of refusals. */
+async function checkRefusals(
+  cluster: TestCluster,
+  newLines: () => string[],
+): Promise<void> {
+  for (
+    const command of [
+      "user add root --role root",
+      "user add ann",
+      "auth enable",
+    ]
+  ) await dkv(cluster, command);
+  newLines();
+  await using ann = await connect(cluster.addresses, {
+    user: "ann",
+    password: "secret",
+  });
+  await assertRejects(() => ann.deleteRange({ prefix: "a/" }));
+  await callEtcd(cluster, "auth/authenticate", {
+    name: "root",
+    password: "guess",
+  });
+  assertEquals(newLines(), [
+    'delete range "a/" to "a0" user=ann result=PERMISSION_DENIED',
+    "log in user=root result=AUTH_FAILED",
+  ]);
+  await Promise.allSettled(
+    Array.from({ length: 300 }, () => ann.deleteRange({ prefix: "a/" })),
+  );
+  await cluster.stop("node1");
+  const counts = newLines().map((line) => Number.parseInt(line) || 1);
+  assert(counts.length < 300);
+  assertEquals(counts.reduce((a, b) => a + b), 300);
+}
+
 clusterTest(
   "audit: mass deletes and failed logins have lines, and ordinary writes have none",
   ONE_NODE,
@@ -58,9 +104,7 @@ clusterTest(
       assertEquals(newLines(), lines, command);
     };
     const etcd = async (path: string, body: object) => {
-      const url = `http://${cluster.address("node1")}/v3/${path}`;
-      await (await fetch(url, { method: "POST", body: JSON.stringify(body) }))
-        .text();
+      await callEtcd(cluster, path, body);
       return newLines();
     };
     await using kv = await connect(cluster.addresses);
@@ -120,33 +164,7 @@ clusterTest(
       done("delete all keys", 0),
     );
 
-    for (
-      const command of [
-        "user add root --role root",
-        "user add ann",
-        "auth enable",
-      ]
-    ) await dkv(cluster, command);
-    newLines();
-    await using ann = await connect(cluster.addresses, {
-      user: "ann",
-      password: "secret",
-    });
-    await assertRejects(() => ann.deleteRange({ prefix: "a/" }));
-    assertEquals(
-      await etcd("auth/authenticate", { name: "root", password: "guess" }),
-      [
-        'delete range "a/" to "a0" user=ann result=PERMISSION_DENIED',
-        "log in user=root result=AUTH_FAILED",
-      ],
-    );
-    await Promise.allSettled(
-      Array.from({ length: 300 }, () => ann.deleteRange({ prefix: "a/" })),
-    );
-    await cluster.stop("node1");
-    const counts = newLines().map((line) => Number.parseInt(line) || 1);
-    assert(counts.length < 300);
-    assertEquals(counts.reduce((a, b) => a + b), 300);
+    await checkRefusals(cluster, newLines);
   },
 );
 

@@ -24,7 +24,12 @@ import {
 } from "../../client/client.ts";
 import { CommandLine } from "../cli/command_line.ts";
 import { untilCandidates } from "../client/helpers.ts";
-import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  type TestCluster,
+} from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
 import { ROOT } from "../harness/needs.ts";
@@ -371,6 +376,62 @@ clusterTest(
   },
 );
 
+/** Lets the node's clock jump away and back, in each direction, and looks up times around that. */
+async function checkTimesAroundJumps(
+  cluster: TestCluster,
+  kv: Client,
+): Promise<void> {
+  /** Writes, and returns the revision and a true time at which it is current. */
+  const write = async () => {
+    const { revision } = await kv.put("config", "");
+    const timeMs = Date.now();
+    await eventually("a later millisecond", () => Date.now() > timeMs);
+    return { revision, timeMs };
+  };
+  const locate = async ({ timeMs }: { timeMs: number }) =>
+    (await rawCalls(kv).call(HISTORY_METHODS.Locate, { timeMs })).revision;
+  const jump = async (signal: Deno.Signal) => {
+    const offsetMs = async () => (await kv.status()).timeMs - Date.now();
+    const oldMs = await offsetMs();
+    cluster.node("node1").kill(signal);
+    await eventually(
+      "the jump",
+      async () => Math.abs(await offsetMs() - oldMs) > 60_000,
+    );
+  };
+  const before = await write();
+  await write();
+  for (
+    const [away, back] of [["SIGUSR2", "SIGWINCH"], [
+      "SIGWINCH",
+      "SIGUSR2",
+    ]] as const
+  ) {
+    await jump(away);
+    const during = await write();
+    await write();
+    const error = await assertRejects(
+      () => locate(during),
+      DkvError,
+      "revision",
+    );
+    assertEquals(error.code, "TIME_AMBIGUOUS");
+    // An age counts from the time of the cluster, from which the clock of the command differs.
+    assertEquals(
+      (await runOn(cluster, "get", "config", "--at", "1ms")).code,
+      0,
+    );
+    await jump(back);
+    const after = await write();
+    await write();
+    assertEquals([await locate(before), await locate(after)], [
+      before.revision,
+      after.revision,
+    ]);
+    assertLess(0, await densitySince(kv, before.timeMs));
+  }
+}
+
 clusterTest(
   "history: a revert respects renewals, and jumps of the clock give no wrong past",
   {
@@ -412,55 +473,7 @@ clusterTest(
       ["deleted", "overwritten", "renamed"].map((key) => [key, "old"]),
     );
 
-    /** Writes, and returns the revision and a true time at which it is current. */
-    const write = async () => {
-      const { revision } = await kv.put("config", "");
-      const timeMs = Date.now();
-      await eventually("a later millisecond", () => Date.now() > timeMs);
-      return { revision, timeMs };
-    };
-    const locate = async ({ timeMs }: { timeMs: number }) =>
-      (await rawCalls(kv).call(HISTORY_METHODS.Locate, { timeMs })).revision;
-    const jump = async (signal: Deno.Signal) => {
-      const offsetMs = async () => (await kv.status()).timeMs - Date.now();
-      const oldMs = await offsetMs();
-      cluster.node("node1").kill(signal);
-      await eventually(
-        "the jump",
-        async () => Math.abs(await offsetMs() - oldMs) > 60_000,
-      );
-    };
-    const before = await write();
-    await write();
-    for (
-      const [away, back] of [["SIGUSR2", "SIGWINCH"], [
-        "SIGWINCH",
-        "SIGUSR2",
-      ]] as const
-    ) {
-      await jump(away);
-      const during = await write();
-      await write();
-      const error = await assertRejects(
-        () => locate(during),
-        DkvError,
-        "revision",
-      );
-      assertEquals(error.code, "TIME_AMBIGUOUS");
-      // An age counts from the time of the cluster, from which the clock of the command differs.
-      assertEquals(
-        (await runOn(cluster, "get", "config", "--at", "1ms")).code,
-        0,
-      );
-      await jump(back);
-      const after = await write();
-      await write();
-      assertEquals([await locate(before), await locate(after)], [
-        before.revision,
-        after.revision,
-      ]);
-      assertLess(0, await densitySince(kv, before.timeMs));
-    }
+    await checkTimesAroundJumps(cluster, kv);
   },
 );
 

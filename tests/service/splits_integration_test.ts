@@ -20,6 +20,7 @@ import {
   eventually,
   eventuallyMatches,
   ONE_NODE,
+  type TestCluster,
 } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 
@@ -103,6 +104,72 @@ clusterTest(
   },
 );
 
+/** Expects a database `plain` without shards, and a database `events` with three. */
+async function checkRefusedSplits({ databases }: Client): Promise<void> {
+  const refusals: [ErrorCode, RegExp, () => Promise<void>][] = [
+    [
+      "DATABASE_INVALID",
+      /isn't sharded/,
+      () => databases.split("plain", { shards: 2 }),
+    ],
+    [
+      "DATABASE_INVALID",
+      /isn't sharded/,
+      () => databases.split("default", { shard: 0 }),
+    ],
+    [
+      "DATABASE_INVALID",
+      /isn't sharded/,
+      () => databases.setShardsMax("plain", 2),
+    ],
+    [
+      "DATABASE_INVALID",
+      /can't be merged/,
+      () => databases.split("events", { shards: 2 }),
+    ],
+    [
+      "DATABASE_INVALID",
+      /no shard 3/,
+      () => databases.split("events", { shard: 3 }),
+    ],
+    [
+      "DATABASE_LIMIT",
+      /at most 1024/,
+      () => databases.split("events", { shards: 2000 }),
+    ],
+    [
+      "DATABASE_LIMIT",
+      /at most 1024/,
+      () => databases.setShardsMax("events", 2000),
+    ],
+    [
+      "DATABASE_NOT_FOUND",
+      /other/,
+      () => databases.split("other", { shards: 2 }),
+    ],
+  ];
+  for (const [code, text, call] of refusals) {
+    assertMatch(await refusalOf(code, call()), text);
+  }
+}
+
+/** Presses Ctrl-C long before the last of many splits. */
+async function checkInterruptedSplit(
+  cluster: TestCluster,
+  admin: Client,
+): Promise<void> {
+  const splitting = new CommandLine(cluster).start(
+    "database split events --shards 1000",
+  );
+  await eventually(
+    "the first split",
+    async () => (await eventsOf(admin)).shards.length > 1,
+  );
+  const stopped = await splitting.end("SIGINT");
+  assertEquals(stopped.code, 130);
+  assertStringIncludes(stopped.err, "completes a split that has begun");
+}
+
 clusterTest(
   "splits: the commands split and refuse, and a client that names a shard is told where to go",
   ONE_NODE,
@@ -148,51 +215,7 @@ clusterTest(
       }
     }
 
-    const refusals: [ErrorCode, RegExp, () => Promise<void>][] = [
-      [
-        "DATABASE_INVALID",
-        /isn't sharded/,
-        () => databases.split("plain", { shards: 2 }),
-      ],
-      [
-        "DATABASE_INVALID",
-        /isn't sharded/,
-        () => databases.split("default", { shard: 0 }),
-      ],
-      [
-        "DATABASE_INVALID",
-        /isn't sharded/,
-        () => databases.setShardsMax("plain", 2),
-      ],
-      [
-        "DATABASE_INVALID",
-        /can't be merged/,
-        () => databases.split("events", { shards: 2 }),
-      ],
-      [
-        "DATABASE_INVALID",
-        /no shard 3/,
-        () => databases.split("events", { shard: 3 }),
-      ],
-      [
-        "DATABASE_LIMIT",
-        /at most 1024/,
-        () => databases.split("events", { shards: 2000 }),
-      ],
-      [
-        "DATABASE_LIMIT",
-        /at most 1024/,
-        () => databases.setShardsMax("events", 2000),
-      ],
-      [
-        "DATABASE_NOT_FOUND",
-        /other/,
-        () => databases.split("other", { shards: 2 }),
-      ],
-    ];
-    for (const [code, text, call] of refusals) {
-      assertMatch(await refusalOf(code, call()), text);
-    }
+    await checkRefusedSplits(admin);
     assertEquals((await dkv("database split events")).code, 2);
     const tooMany = "database split events --shards 4 --shards-max 2000";
     assertEquals((await dkv(tooMany)).code, 2);
@@ -206,17 +229,7 @@ clusterTest(
     await databases.create("events", { shards: 1 });
     await refusalOf("DATABASE_REPLACED", before.get(key));
 
-    // Ctrl-C, long before the last of the splits.
-    const splitting = new CommandLine(cluster).start(
-      "database split events --shards 1000",
-    );
-    await eventually(
-      "the first split",
-      async () => (await eventsOf(admin)).shards.length > 1,
-    );
-    const stopped = await splitting.end("SIGINT");
-    assertEquals(stopped.code, 130);
-    assertStringIncludes(stopped.err, "completes a split that has begun");
+    await checkInterruptedSplit(cluster, admin);
   },
 );
 

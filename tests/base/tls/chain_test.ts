@@ -5,6 +5,16 @@ import { tempDir } from "../../harness/needs.ts";
 import { programTest } from "../../harness/programs.ts";
 import { createCompanyPki, EXTENSIONS } from "./company_pki.ts";
 
+/** Writes the files of a node, under the names that a Secret of Kubernetes gives them. */
+function writeFiles(
+  directory: string,
+  { certificate, key, chain, ca }: KeyPair & { chain: string; ca: string },
+): void {
+  Deno.writeTextFileSync(`${directory}/ca.crt`, ca);
+  Deno.writeTextFileSync(`${directory}/tls.crt`, certificate + chain);
+  Deno.writeTextFileSync(`${directory}/tls.key`, key, { mode: 0o640 });
+}
+
 programTest(
   ["openssl"],
   "chain: a node keeps its certificate if new connections would fail with the next one",
@@ -12,14 +22,8 @@ programTest(
     await using dir = await tempDir();
     const { root, issuer, sign } = await createCompanyPki(`${dir.path}/pki`);
     const extensions = EXTENSIONS.node("n1");
-    const write = (
-      { certificate, key }: KeyPair,
-      { chain = issuer, ca = root } = {},
-    ) => {
-      Deno.writeTextFileSync(`${dir.path}/ca.crt`, ca);
-      Deno.writeTextFileSync(`${dir.path}/tls.crt`, certificate + chain);
-      Deno.writeTextFileSync(`${dir.path}/tls.key`, key, { mode: 0o640 });
-    };
+    const write = (pair: KeyPair, { chain = issuer, ca = root } = {}) =>
+      writeFiles(dir.path, { ...pair, chain, ca });
     const own = await sign("n1", { extensions });
     write(own);
     const node = new NodeCertificate(dir.path, "n1");

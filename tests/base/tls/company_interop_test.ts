@@ -13,6 +13,29 @@ import { tempDir } from "../../harness/needs.ts";
 import { programTest } from "../../harness/programs.ts";
 import { createCompanyPki, EXTENSIONS } from "./company_pki.ts";
 
+/**
+ * Starts two nodes on the files in `volume/` of a directory. Node `a` gets a folder, and node `b`
+ * one file with its certificate and its key.
+ */
+function startNodes(
+  stack: AsyncDisposableStack,
+  { directory, addresses }: { directory: string; addresses: readonly string[] },
+): Subprocess[] {
+  return [
+    "--id a --certs volume/a",
+    "--id b --tls-ca volume/trust.pem --tls-cert volume/b.pem --tls-key volume/b.pem",
+  ].map((line) =>
+    stack.adopt(
+      new Subprocess(Deno.execPath(), {
+        args: denoArgs(["node", ...line.split(" ")]),
+        env: { DKV_NODES: `a=${addresses[0]},b=${addresses[1]}` },
+        cwd: directory,
+      }),
+      async (node) => void await node.stop(),
+    )
+  );
+}
+
 programTest(
   ["bash", "openssl"],
   "company CA: nodes follow a mounted Secret, refuse an incomplete chain, and can trust only their issuer",
@@ -42,19 +65,7 @@ programTest(
     await deliver();
     const addresses = freeAddresses(2);
     await using stack = new AsyncDisposableStack();
-    const nodes = [
-      "--id a --certs volume/a",
-      "--id b --tls-ca volume/trust.pem --tls-cert volume/b.pem --tls-key volume/b.pem",
-    ].map((line) =>
-      stack.adopt(
-        new Subprocess(Deno.execPath(), {
-          args: denoArgs(["node", ...line.split(" ")]),
-          env: { DKV_NODES: `a=${addresses[0]},b=${addresses[1]}` },
-          cwd: dir.path,
-        }),
-        async (node) => void await node.stop(),
-      )
-    );
+    const nodes = startNodes(stack, { directory: dir.path, addresses });
     const logged = (text: string) =>
       Promise.all(nodes.map((node) => node.waitForLine(text)));
     await logged(LISTENING);
@@ -71,14 +82,13 @@ programTest(
     const chainOfAnn = ann.certificate + team.certificate;
     await stack.use(await open(chainOfAnn, ann.key)).put("key", "value");
 
-    const dkv = (...args: string[]) =>
-      run([
-        ...args,
-        "--certs",
-        `${volume}/admin`,
-        "--endpoints",
-        addresses.join(),
-      ]);
+    const flags = [
+      "--certs",
+      `${volume}/admin`,
+      "--endpoints",
+      addresses.join(),
+    ];
+    const dkv = (...args: string[]) => run([...args, ...flags]);
     await deliver({ chain: "" });
     await logged("chain is incomplete");
     await eventually(

@@ -18,26 +18,28 @@ import { runOn } from "../../harness/dkv.ts";
 import { createDatabase } from "../../harness/kinds.ts";
 import { CommandLine, jsonLines } from "../command_line.ts";
 
-Deno.test("status: lag is counted from the highest index", () => {
-  setColorEnabled(false);
-  const members = [{
-    memberId: "1",
-    nodeId: "node3",
-    address: "c:1",
-    suffrage: "voter",
-    matchIndex: 0,
-    progress: "",
-    connected: false,
-  }];
-  const copy = {
-    database: "a#1",
-    nodeId: "node3",
-    state: "sending",
-    bytes: 4096,
-    receivedBytes: 1024,
-    lastError: "reset",
-  };
-  const status = (nodeId: string, appliedIndex: number) => ({
+const MEMBERS = [{
+  memberId: "1",
+  nodeId: "node3",
+  address: "c:1",
+  suffrage: "voter",
+  matchIndex: 0,
+  progress: "",
+  connected: false,
+}];
+
+const COPY = {
+  database: "a#1",
+  nodeId: "node3",
+  state: "sending",
+  bytes: 4096,
+  receivedBytes: 1024,
+  lastError: "reset",
+};
+
+/** A node that has applied index 9 is the leader. `node1` has most of the warnings. */
+function statusOf(nodeId: string, appliedIndex: number) {
+  return {
     nodeId,
     appliedIndex,
     cluster: "x",
@@ -56,7 +58,7 @@ Deno.test("status: lag is counted from the highest index", () => {
     zoneLosses: [],
     isReplicated: false,
     diskWarning: "",
-    copies: nodeId === "node1" ? [copy] : [],
+    copies: nodeId === "node1" ? [COPY] : [],
     clockWarning: "",
     messages: 0,
     timeMs: 0,
@@ -86,12 +88,16 @@ Deno.test("status: lag is counted from the highest index", () => {
     notReady: appliedIndex === 9 ? "" : "full",
     warning: "",
     certificateWarning: nodeId === "node1" ? "The certificate expires" : "",
-    members,
-  });
+    members: MEMBERS,
+  };
+}
+
+Deno.test("status: lag is counted from the highest index", () => {
+  setColorEnabled(false);
   assertEquals(
     statusTable([
-      { address: "a:1", status: status("node1", 9) },
-      { address: "b:1", status: status("node2", 4) },
+      { address: "a:1", status: statusOf("node1", 9) },
+      { address: "b:1", status: statusOf("node2", 4) },
       { address: "c:1", error: "waiting for another node", hasResponded: true },
       { address: "d:1", error: "unreachable" },
     ]),

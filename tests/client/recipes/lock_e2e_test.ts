@@ -206,6 +206,16 @@ clientSteps("lock", {
     await assertStopped(observing);
   },
 
+  "neither data below a lock's name nor the lock of a longer name is a holder":
+    async (kv) => {
+      await using lease = await kv.lease({ ttlMs: 60_000 });
+      await kv.put("user/1/session", "", { ttlMs: 60_000 });
+      await kv.put("user/1/online", "", { lease: lease.id });
+      await using _inner = await kv.lock("user/1/cart");
+      await using _outer = await kv.lock("user/1", { waitMs: 30_000 });
+      assertEquals(await kv.tryLock("user/1"), null);
+    },
+
   "every wait ends at its timeout or when its signal is aborted": async (
     kv,
     cluster,
@@ -229,16 +239,6 @@ clientSteps("lock", {
     stop.abort(STOP);
     await assertStopped(patient);
     assertEquals(held.signal.aborted, false);
-
-    // Neither data below the name nor the lock of a longer name counts as a holder.
-    {
-      await using lease = await kv.lease({ ttlMs: 60_000 });
-      await kv.put("user/1/session", "", { ttlMs: 60_000 });
-      await kv.put("user/1/online", "", { lease: lease.id });
-      await using _inner = await kv.lock("user/1/cart");
-      await using _outer = await kv.lock("user/1", { waitMs: 30_000 });
-      assertEquals(await kv.tryLock("user/1"), null);
-    }
 
     const signal = AbortSignal.abort(STOP);
     await assertStopped(kv.lock("free", { signal }));

@@ -91,6 +91,30 @@ function checksums(directory: string) {
   ).sort();
 }
 
+/** A backup goes through a pipe, and the command fails if the reader closes the pipe. */
+async function checkPipes(env: Record<string, string>): Promise<void> {
+  const { out: input } = await runRaw(["backup", "-"], { env });
+  const verified = await run(["backup", "--verify", "-", "--json"], {
+    input,
+  });
+  assertEquals(JSON.parse(verified.out).users, 1);
+  const piped = start(["backup", "-"], { env });
+  await Promise.all([
+    piped.stdout.cancel(),
+    new OutputReader(piped.stderr).rest(),
+  ]);
+  assertEquals((await piped.status).code, 4);
+}
+
+async function disableAuth(cluster: TestCluster): Promise<void> {
+  await using root = await connect(cluster.addresses, {
+    user: "root",
+    password: "secret",
+    timeoutMs: 30_000,
+  });
+  await new Users(root).disableAuth();
+}
+
 clusterTest(
   "backup: has all databases, whichever node serves it, or names the missing one",
   { nodes: 4 },
@@ -100,10 +124,7 @@ clusterTest(
     const [main, plain] = [clients.get("default")!, clients.get("plain")!];
     // More than all buffers between a replica and the client.
     for (let at = 0; at < 24; at++) {
-      await plain.put(
-        `large${at}`,
-        new Uint8Array(2 ** 20).fill(at),
-      );
+      await plain.put(`large${at}`, new Uint8Array(2 ** 20).fill(at));
     }
     const { databases } = await main.databases.list();
     const { nodes } = databases.find(({ name }) => name === "plain")!
@@ -124,26 +145,8 @@ clusterTest(
     assertEquals((await run(["backup", path], { env })).err, "");
     assertEquals(await savedKeys(path), keys);
     assertEquals(Deno.statSync(path).mode! & 0o777, 0o600);
-    const { out: input } = await runRaw(["backup", "-"], { env });
-    const verified = await run(["backup", "--verify", "-", "--json"], {
-      input,
-    });
-    assertEquals(JSON.parse(verified.out).users, 1);
-    const piped = start(["backup", "-"], { env });
-    await Promise.all([
-      piped.stdout.cancel(),
-      new OutputReader(piped.stderr).rest(),
-    ]);
-    assertEquals((await piped.status).code, 4);
-    await new Users(
-      stack.use(
-        await connect(cluster.addresses, {
-          user: "root",
-          password: "secret",
-          timeoutMs: 30_000,
-        }),
-      ),
-    ).disableAuth();
+    await checkPipes(env);
+    await disableAuth(cluster);
     await cluster.agreed();
 
     // The section starts over, here because its rows are gone, and next on another replica.
@@ -259,6 +262,79 @@ async function startFollower(cluster: TestCluster, ...args: string[]) {
   return Object.assign(child, { log });
 }
 
+type Moment = Awaited<ReturnType<typeof change>>;
+
+/** The archive says that the database `lonely` was deleted, and has it only for earlier times. */
+async function checkDeletedDatabase(
+  cluster: TestCluster,
+  path: string,
+): Promise<void> {
+  assertMatch(
+    (await runOn(cluster, "backup", "--verify", path)).out,
+    /lonely#0 .* deleted/,
+  );
+  await assertRejects(
+    () => openBackup(path, { database: "lonely" }),
+    DkvError,
+    "--at",
+  );
+}
+
+/** The archive has the keys of each moment, and from the fourth moment on also a user. */
+async function checkMoments(
+  path: string,
+  moments: readonly Moment[],
+): Promise<void> {
+  for (const [at, { atMs, keys }] of moments.entries()) {
+    assertEquals(await savedKeys(path, { atMs }), keys, `moment ${at}`);
+    assertEquals(
+      (await openBackup(path, { atMs })).users.length,
+      Number(at > 2),
+    );
+  }
+}
+
+/** Times outside the archive or in the gap of `default` are refused. `plain` has no gap. */
+async function checkGap(path: string, lost: Moment): Promise<void> {
+  for (const atMs of [1, lost.atMs, Date.now()]) {
+    await assertRejects(
+      () => openBackup(path, { atMs }),
+      DkvError,
+      "only from",
+    );
+  }
+  const plain = await savedKeys(path, { atMs: lost.atMs, database: "plain" });
+  assertEquals(plain, { plain: lost.keys["plain"]! });
+}
+
+/** Follows with a short retention, and calls `write` until the follower has deleted old files. */
+async function checkRetention(
+  cluster: TestCluster,
+  { path, moments, write }: {
+    path: string;
+    moments: Moment[];
+    write: () => Promise<Moment>;
+  },
+): Promise<void> {
+  await using stack = new AsyncDisposableStack();
+  const { number } = archiveFiles(path).at(-1)!;
+  const follower = stack.use(await startFollower(cluster, "--retain", "2s"));
+  // The start takes one number, and each of two new bases takes another.
+  while (archiveFiles(path)[0]!.number < number + 3) {
+    moments.push(await write());
+    await delay(200); // Limits the number of moments, each of which is restored below.
+  }
+  await follower[Symbol.asyncDispose]();
+  const horizonMs = Deno.statSync(archiveFiles(path)[0]!.path).mtime!
+    .getTime();
+  assertGreater(Date.now() - horizonMs, 2000);
+  for (
+    const { atMs, keys } of moments.filter(({ atMs }) => atMs > horizonMs + 10)
+  ) {
+    assertEquals(await savedKeys(path, { atMs }), keys);
+  }
+}
+
 clusterTest(
   "backup --follow: covers interruptions, reports gaps, and keeps its retention",
   { settings: { catchUpEntries: 10 } },
@@ -285,15 +361,7 @@ clusterTest(
     await main.databases.delete("lonely");
     clients.delete("lonely");
     await first.log.until(/lonely#0 was deleted/);
-    assertMatch(
-      (await runOn(cluster, "backup", "--verify", path)).out,
-      /lonely#0 .* deleted/,
-    );
-    await assertRejects(
-      () => openBackup(path, { database: "lonely" }),
-      DkvError,
-      "--at",
-    );
+    await checkDeletedDatabase(cluster, path);
 
     first.kill("SIGKILL");
     await first.status;
@@ -323,41 +391,11 @@ clusterTest(
     assertMatch(third.log.text, /gap: .* default/);
     moments.push(await change(clients));
     await third[Symbol.asyncDispose]();
-    for (const [at, { atMs, keys }] of moments.entries()) {
-      assertEquals(await savedKeys(path, { atMs }), keys, `moment ${at}`);
-      assertEquals(
-        (await openBackup(path, { atMs })).users.length,
-        Number(at > 2),
-      );
-    }
-    for (const atMs of [1, lost.atMs, Date.now()]) {
-      await assertRejects(
-        () => openBackup(path, { atMs }),
-        DkvError,
-        "only from",
-      );
-    }
-    const plain = await savedKeys(path, { atMs: lost.atMs, database: "plain" });
-    assertEquals(plain, { plain: lost.keys["plain"]! });
+    await checkMoments(path, moments);
+    await checkGap(path, lost);
 
-    const { number } = archiveFiles(path).at(-1)!;
-    const fourth = stack.use(await startFollower(cluster, "--retain", "2s"));
-    // The start takes one number, and each of two new bases takes another.
-    while (archiveFiles(path)[0]!.number < number + 3) {
-      moments.push(await change(clients));
-      await delay(200); // Limits the number of moments, each of which is restored below.
-    }
-    await fourth[Symbol.asyncDispose]();
-    const horizonMs = Deno.statSync(archiveFiles(path)[0]!.path).mtime!
-      .getTime();
-    assertGreater(Date.now() - horizonMs, 2000);
-    for (
-      const { atMs, keys } of moments.filter(({ atMs }) =>
-        atMs > horizonMs + 10
-      )
-    ) {
-      assertEquals(await savedKeys(path, { atMs }), keys);
-    }
+    const write = () => change(clients);
+    await checkRetention(cluster, { path, moments, write });
     Deno.removeSync(archiveFiles(path)[1]!.path);
     await assertRejects(
       () => openBackup(path),

@@ -59,6 +59,66 @@ async function fill(client: GrpcClient): Promise<void> {
   await client.unary("Lease.LeaseRevoke", { ID: 9 });
 }
 
+/** By user. etcd stores any text as the hash of a password, or none. */
+const ODD_HASHES = { odd: btoa("not a hash"), locked: "" };
+
+/** Gives etcd users and roles of each kind, and enables authentication. */
+async function addUsers(source: GrpcClient, address: string): Promise<void> {
+  for (const [name, hashedPassword] of Object.entries(ODD_HASHES)) {
+    await source.unary("Auth.UserAdd", { name, password: "old" });
+    await source.unary("Auth.UserChangePassword", { name, hashedPassword });
+  }
+  for (
+    const line of [
+      `user add ann:${PASSWORD}`,
+      "user add robot --no-password",
+      "role add app",
+      "role grant-permission app readwrite app/ --prefix",
+      "role grant-permission app read y --from-key",
+      "role grant-permission app write x",
+      "user grant-role ann app",
+      "user add root:secret",
+      "auth enable",
+    ]
+  ) await etcdctl(address, line);
+}
+
+/** The node has the users of {@linkcode addUsers}, with their passwords and permissions. */
+async function checkUsers(
+  cluster: TestCluster,
+  { target, etcdAddress }: { target: GrpcClient; etcdAddress: string },
+): Promise<void> {
+  const address = cluster.address("node1");
+  const list = ["user", "list"];
+  assertMatch((await runOn(cluster, ...list)).err, /AUTH_REQUIRED/);
+  const asRoot = await dkv([...list, "--user", "root"], {
+    env: { ...endpoints(cluster), DKV_PASSWORD: "secret" },
+  });
+  assertEquals(asRoot.code, 0, asRoot.err);
+  for (
+    const line of ["user list", "role list", "user get ann", "role get app"]
+  ) {
+    const ask = (at: string) => etcdctl(at, `--user=root:secret ${line}`);
+    assertEquals(await ask(address), await ask(etcdAddress));
+  }
+  const logIn = (name: string, password: string) =>
+    target.unary<{ token: string }>("Auth.Authenticate", { name, password });
+  const mayPut = async (line: string) =>
+    await etcdctl(address, line) === "OK\n";
+  assert(!await mayPut("put app/a 1"));
+  assert(!await mayPut("--user=ann:wrong put app/a 1"));
+  assert(!await mayPut(`--user=ann:${PASSWORD} put y 1`));
+  assert(await mayPut(`--user=ann:${PASSWORD} put app/a 1`));
+  const { token } = await logIn("root", "secret");
+  for (const name of Object.keys(ODD_HASHES)) {
+    await assertRejects(() => logIn(name, "old"), Error, "invalid user ID");
+    await target.unary("Auth.UserChangePassword", { name, password: "new" }, {
+      metadata: { token },
+    });
+    await logIn(name, "new");
+  }
+}
+
 programTest(
   PROGRAMS,
   "etcd snapshot: keys, revisions, leases, users and passwords are restored",
@@ -77,26 +137,8 @@ programTest(
     });
     const { kvs } = await source.unary<Got>("KV.Range", EVERYTHING);
     const path = cluster.path("etcd.db");
-    // etcd stores any text as a hash, or none.
-    const hashes = { odd: btoa("not a hash"), locked: "" };
-    for (const [name, hashedPassword] of Object.entries(hashes)) {
-      await source.unary("Auth.UserAdd", { name, password: "old" });
-      await source.unary("Auth.UserChangePassword", { name, hashedPassword });
-    }
-    for (
-      const line of [
-        `user add ann:${PASSWORD}`,
-        "user add robot --no-password",
-        "role add app",
-        "role grant-permission app readwrite app/ --prefix",
-        "role grant-permission app read y --from-key",
-        "role grant-permission app write x",
-        "user grant-role ann app",
-        "user add root:secret",
-        "auth enable",
-        `--user=root:secret snapshot save ${path}`,
-      ]
-    ) await etcdctl(etcd.address, line);
+    await addUsers(source, etcd.address);
+    await etcdctl(etcd.address, `--user=root:secret snapshot save ${path}`);
     assertEquals(
       (await openBackup(path)).databases[0]!.groups[0]!.keys,
       kvs.length,
@@ -105,34 +147,7 @@ programTest(
     const { code, err } = await runOn(cluster, "restore", path);
     assertEquals(code, 0, err);
     assertEquals((await runOn(cluster, "backup", "--verify", path)).code, 0);
-    const list = ["user", "list"];
-    assertMatch((await runOn(cluster, ...list)).err, /AUTH_REQUIRED/);
-    const asRoot = await dkv([...list, "--user", "root"], {
-      env: { ...endpoints(cluster), DKV_PASSWORD: "secret" },
-    });
-    assertEquals(asRoot.code, 0, asRoot.err);
-    for (
-      const line of ["user list", "role list", "user get ann", "role get app"]
-    ) {
-      const ask = (at: string) => etcdctl(at, `--user=root:secret ${line}`);
-      assertEquals(await ask(address), await ask(etcd.address));
-    }
-    const logIn = (name: string, password: string) =>
-      target.unary<{ token: string }>("Auth.Authenticate", { name, password });
-    const mayPut = async (line: string) =>
-      await etcdctl(address, line) === "OK\n";
-    assert(!await mayPut("put app/a 1"));
-    assert(!await mayPut("--user=ann:wrong put app/a 1"));
-    assert(!await mayPut(`--user=ann:${PASSWORD} put y 1`));
-    assert(await mayPut(`--user=ann:${PASSWORD} put app/a 1`));
-    const { token } = await logIn("root", "secret");
-    for (const name of Object.keys(hashes)) {
-      await assertRejects(() => logIn(name, "old"), Error, "invalid user ID");
-      await target.unary("Auth.UserChangePassword", { name, password: "new" }, {
-        metadata: { token },
-      });
-      await logIn(name, "new");
-    }
+    await checkUsers(cluster, { target, etcdAddress: etcd.address });
     await etcdctl(address, "--user=root:secret auth disable");
     await etcdctl(etcd.address, "--user=root:secret auth disable");
     await etcdctl(address, "del app/a");

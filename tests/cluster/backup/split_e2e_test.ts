@@ -59,6 +59,37 @@ async function repeatDuring(
   await step();
 }
 
+/** A full backup, with the last round of writes that was complete when the backup began. */
+interface FullBackup {
+  readonly path: string;
+  readonly round: number;
+}
+
+/** The backup has every key, with a value of its round or a later round. */
+async function checkFullBackup({ path, round }: FullBackup): Promise<void> {
+  const backup = await openBackup(path);
+  const values = await savedValues(backup);
+  assertEquals([backup.warnings, Object.keys(values).length], [
+    [],
+    KEYS.length,
+  ]);
+  assertGreater(Math.min(...Object.values(values).map(Number)), round - 1);
+}
+
+/** Restores an archive to a new cluster, which must get these values and all six shards. */
+async function checkRestore(
+  directory: string,
+  values: ReturnType<typeof allWith>,
+): Promise<void> {
+  await using restored = await TestCluster.start(ONE_NODE);
+  const dkv = new CommandLine(restored);
+  await dkv.prints(`restore '${directory}'`);
+  assertEquals(await liveValues(restored), values);
+  await using other = await connect(restored.addresses, EVENTS);
+  const [, events] = (await other.databases.list()).databases;
+  assertEquals([events?.shards.length, events?.shardsMax], [6, 8]);
+}
+
 clusterTest(
   "backup/split: all kinds of backups go on across splits",
   ONE_NODE,
@@ -73,8 +104,7 @@ clusterTest(
     const directory = cluster.path("followed");
     const log: string[] = [];
     const moments: number[] = [];
-    /** The full backups, each with the last round of writes that was complete when it began. */
-    const files: { path: string; round: number }[] = [];
+    const files: FullBackup[] = [];
     const write = async () => {
       await writeAll(kv, `${moments.length}`);
       moments.push(await momentOf(admin));
@@ -120,15 +150,7 @@ clusterTest(
       const backup = await backupOf(archive, { atMs: moments[round] });
       assertEquals(await savedValues(backup), allWith(`${round}`));
     }
-    for (const { path, round } of files) {
-      const backup = await openBackup(path);
-      const values = await savedValues(backup);
-      assertEquals([backup.warnings, Object.keys(values).length], [
-        [],
-        KEYS.length,
-      ]);
-      assertGreater(Math.min(...Object.values(values).map(Number)), round - 1);
-    }
+    for (const file of files) await checkFullBackup(file);
 
     const last = allWith(`${moments.length - 1}`);
     await Promise.all([kv.close(), admin.close()]);
@@ -139,14 +161,7 @@ clusterTest(
       { path },
     );
     assertEquals(await savedValues(await openBackup(path)), last);
-
-    await using restored = await TestCluster.start(ONE_NODE);
-    const dkv = new CommandLine(restored);
-    await dkv.prints(`restore '${directory}'`);
-    assertEquals(await liveValues(restored), last);
-    await using other = await connect(restored.addresses, EVENTS);
-    const [, events] = (await other.databases.list()).databases;
-    assertEquals([events?.shards.length, events?.shardsMax], [6, 8]);
+    await checkRestore(directory, last);
   },
 );
 

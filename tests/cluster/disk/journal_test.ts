@@ -252,96 +252,145 @@ interface GroupModel {
   vote: string | null;
 }
 
+interface Action {
+  readonly type: typeof ACTIONS[number];
+  readonly count: number;
+  readonly bytes: number;
+}
+
+interface ModeledGroup {
+  readonly group: typeof GROUPS[number];
+  log: ReturnType<Journal["open"]>;
+  mark: typeof NEW;
+  /** The entries up to this index were dropped. */
+  start: number;
+  model: GroupModel;
+  /** What a crash leaves of the model. */
+  synced: GroupModel;
+}
+
+/** Applies each action to a journal and to the models of its groups. */
+class ModeledJournal {
+  readonly segments = new SegmentsInMemory();
+  /** The most segments that were released. */
+  released = 0;
+  #journal = openJournal(this.segments);
+  #term = 1;
+  readonly #groups: ModeledGroup[];
+
+  constructor(groupCount: number) {
+    this.#groups = GROUPS.slice(0, groupCount).map((group) => {
+      const model: GroupModel = { entries: [], vote: null };
+      const log = this.#journal.open(group, NEW);
+      return { group, log, mark: NEW, start: 0, model, synced: model };
+    });
+  }
+
+  apply(at: number, action: Action): void {
+    const target = this.#groups[at % this.#groups.length]!;
+    switch (action.type) {
+      case "append":
+        return this.#append(target, action);
+      case "truncate":
+        return this.#truncate(target, action);
+      case "drop":
+        target.start = Math.min(
+          target.start + 2 * action.count,
+          target.log.lastIndex,
+        );
+        target.log.drop(target.start);
+        return;
+      case "sync":
+        return this.#sync();
+      case "commit":
+        return this.#commit(target);
+      case "restart":
+        this.#sync();
+        return this.#crash();
+      case "crash":
+        return this.#crash();
+    }
+  }
+
+  assertLogsMatchModels(): void {
+    for (const { log, start, model } of this.#groups) {
+      assertEquals(
+        logOf({ journal: this.#journal, log }, start + 1),
+        model.entries.filter(([index]) => index > start),
+      );
+    }
+  }
+
+  #append(target: ModeledGroup, { count, bytes }: Action): void {
+    for (let i = 0; i < count; i++) {
+      const index = target.log.lastIndex + 1;
+      target.log.append(batch(index, this.#term, bytes));
+      const { entries, vote } = target.model;
+      target.model = {
+        vote,
+        entries: [...entries, [index, this.#term, bytes]],
+      };
+    }
+  }
+
+  #truncate(target: ModeledGroup, { count }: Action): void {
+    const { log, model } = target;
+    const index = Math.max(target.start + 1, log.lastIndex - count);
+    if (index > log.lastIndex) return;
+    const term = ++this.#term;
+    log.truncate(index);
+    log.saveHardState({ term, vote: `v${term}`, commit: 0 });
+    const entries = model.entries.filter(([index_]) => index_ < index);
+    target.model = { entries, vote: `v${term}` };
+  }
+
+  #sync(): void {
+    this.#journal.sync();
+    for (const group of this.#groups) group.synced = group.model;
+  }
+
+  #commit(target: ModeledGroup): void {
+    this.#sync();
+    const { frame } = this.#journal;
+    target.mark = { index: target.start, frame, voidFrame: 0 };
+    target.log.mark = target.mark;
+    this.#journal.release();
+    this.released = Math.max(this.released, (this.segments.list()[0] ?? 1) - 1);
+  }
+
+  #crash(): void {
+    this.#journal.close();
+    this.segments.crash();
+    this.#journal = openJournal(this.segments);
+    for (const each of this.#groups) {
+      each.log = this.#journal.open(each.group, each.mark);
+      each.model = each.synced;
+      each.start = each.mark.index;
+      // Null if the mark covers it, because then the SQLite file has it.
+      const hardState = each.log.hardStateAt(Infinity);
+      if (hardState !== null) {
+        assertEquals(hardState.vote, each.model.vote);
+      }
+    }
+  }
+}
+
 Deno.test("journal: each group has a list of entries through truncation, crashes and restarts", () => {
   const action = fc.record({
     type: fc.constantFrom(...ACTIONS),
     count: fc.nat(4),
     bytes: fc.nat(1500),
   });
-  type Action = { type: typeof ACTIONS[number]; count: number; bytes: number };
   const seen = { segments: 0, released: 0, crashes: 0 };
   const run = (groupCount: number, actions: readonly [number, Action][]) => {
-    const segments = new SegmentsInMemory();
-    let journal = openJournal(segments);
-    const groups = GROUPS.slice(0, groupCount).map((group) => {
-      const model: GroupModel = { entries: [], vote: null };
-      const log = journal.open(group, NEW);
-      return { group, log, mark: NEW, start: 0, model, synced: model };
-    });
-    let term = 1;
-    const sync = () => {
-      journal.sync();
-      for (const one of groups) one.synced = one.model;
-    };
-    for (const [at, one] of actions) {
-      const target = groups[at % groupCount]!;
-      const { log, model } = target;
-      switch (one.type) {
-        case "append":
-          for (let i = 0; i < one.count; i++) {
-            const index = log.lastIndex + 1;
-            log.append(batch(index, term, one.bytes));
-            const { entries, vote } = target.model;
-            target.model = {
-              vote,
-              entries: [...entries, [index, term, one.bytes]],
-            };
-          }
-          break;
-        case "truncate": {
-          const index = Math.max(target.start + 1, log.lastIndex - one.count);
-          if (index > log.lastIndex) break;
-          term++;
-          log.truncate(index);
-          log.saveHardState({ term, vote: `v${term}`, commit: 0 });
-          const entries = model.entries.filter(([index_]) => index_ < index);
-          target.model = { entries, vote: `v${term}` };
-          break;
-        }
-        case "drop":
-          target.start = Math.min(target.start + 2 * one.count, log.lastIndex);
-          log.drop(target.start);
-          break;
-        case "sync":
-          sync();
-          break;
-        case "commit": {
-          sync();
-          const { start } = target;
-          target.mark = { index: start, frame: journal.frame, voidFrame: 0 };
-          log.mark = target.mark;
-          journal.release();
-          seen.released = Math.max(
-            seen.released,
-            (segments.list()[0] ?? 1) - 1,
-          );
-          break;
-        }
-        default:
-          if (one.type === "restart") sync();
-          else seen.crashes++;
-          journal.close();
-          segments.crash();
-          journal = openJournal(segments);
-          for (const each of groups) {
-            each.log = journal.open(each.group, each.mark);
-            each.model = each.synced;
-            each.start = each.mark.index;
-            // Null if the mark covers it, because then the SQLite file has it.
-            const hardState = each.log.hardStateAt(Infinity);
-            if (hardState !== null) {
-              assertEquals(hardState.vote, each.model.vote);
-            }
-          }
-      }
-      for (const { log, start, model } of groups) {
-        assertEquals(
-          logOf({ journal, log }, start + 1),
-          model.entries.filter(([index]) => index > start),
-        );
-      }
+    const journal = new ModeledJournal(groupCount);
+    for (const [at, action] of actions) {
+      journal.apply(at, action);
+      journal.assertLogsMatchModels();
+      if (action.type === "crash") seen.crashes++;
     }
-    seen.segments = Math.max(seen.segments, ...segments.list());
+    seen.released = Math.max(seen.released, journal.released);
+    seen.segments = Math.max(seen.segments, ...journal.segments.list());
   };
   fc.assert(
     fc.property(

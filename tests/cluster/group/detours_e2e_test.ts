@@ -1,6 +1,7 @@
 /** A node that is cut off from the leader of a database serves it through the third node. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import type { Client } from "../../../client/client.ts";
 import {
   clusterTest,
   eventually,
@@ -28,31 +29,34 @@ async function callEtcd(
   return JSON.parse(text);
 }
 
-clusterTest(
-  "detours: new calls, open streams, watches and waits for locks get around a broken link",
-  { proxied: true, inProcess: true },
-  async (cluster) => {
-    const shop = await createDatabase(cluster, { name: database });
-    await using admin = await shop.connect();
-    await admin.databases.placeLeaders("default", "node1");
-    await admin.databases.placeLeaders(database, "node2");
-    await eventually(
-      "the leaders are in their places",
-      async () =>
-        await cluster.leader() === "node1" &&
-        await shop.leaderOf("a") === "node2",
-    );
+/** Creates the database with node2 as its leader, while node1 leads `default`. */
+async function createShop(cluster: TestCluster) {
+  const shop = await createDatabase(cluster, { name: database });
+  await using admin = await shop.connect();
+  await admin.databases.placeLeaders("default", "node1");
+  await admin.databases.placeLeaders(database, "node2");
+  await eventually(
+    "the leaders are in their places",
+    async () =>
+      await cluster.leader() === "node1" &&
+      await shop.leaderOf("a") === "node2",
+  );
+  return shop;
+}
 
-    using rpc = await Rpc.open(cluster.address("node3"));
-    const pipeline = rpc.duplex<{ results: { error?: object }[] }>(
-      "KeyValue.Pipeline",
-      headers,
-    );
-    const renewals = rpc.duplex<{ error: object | null }>(
-      "KeyValue.KeepAlive",
-      headers,
-    );
-    const useStreams = async (value: Uint8Array) => {
+/** Opens a pipeline, and a stream that renews lease 1. */
+function openStreams(rpc: Rpc) {
+  const pipeline = rpc.duplex<{ results: { error?: object }[] }>(
+    "KeyValue.Pipeline",
+    headers,
+  );
+  const renewals = rpc.duplex<{ error: object | null }>(
+    "KeyValue.KeepAlive",
+    headers,
+  );
+  return {
+    /** Writes a value to the key `a`, and renews the lease. */
+    async use(value: Uint8Array): Promise<void> {
       pipeline.send({
         operations: [{ id: 1, put: { key: bytes("a"), value } }],
       });
@@ -60,20 +64,59 @@ clusterTest(
       assertEquals(results.map(({ error }) => error), [undefined]);
       renewals.send({ lease: 1 });
       assertEquals((await renewals.expect()).error ?? null, null);
-    };
+    },
+    async end(): Promise<void> {
+      for (const stream of [pipeline, renewals]) {
+        stream.end();
+        assertEquals(await stream.all(), []);
+      }
+    },
+  };
+}
+
+/** Takes a lock with lease 1, and lets lease 2 wait for it. `admin` is a client of the database. */
+async function queueForLock(cluster: TestCluster, admin: Client) {
+  const lock = (lease: number) =>
+    callEtcd(cluster, "lock/lock", { name: btoa("lock"), lease });
+  const { key } = await lock(1);
+  const waiter = lock(2);
+  waiter.catch(() => {}); // If the test fails early, this rejection would hide the cause.
+  await eventually(
+    "the waiter is in line",
+    async () => await admin.get("lock/2") !== null,
+  );
+  return { key, waiter };
+}
+
+/** Watches the key `d` as some of etcd's clients do, which never resume a watch. */
+async function watchWithoutResuming(
+  cluster: TestCluster,
+): Promise<ReadableStreamDefaultReader<string>> {
+  const patient = await fetch(`http://${cluster.address("node3")}/v3/watch`, {
+    method: "POST",
+    headers,
+    body: JSON.stringify({ create_request: { key: btoa("d") } }),
+  });
+  const chunks = patient.body!.pipeThrough(new TextDecoderStream())
+    .getReader();
+  assertStringIncludes((await chunks.read()).value!, '"created":true');
+  return chunks;
+}
+
+clusterTest(
+  "detours: new calls, open streams, watches and waits for locks get around a broken link",
+  { proxied: true, inProcess: true },
+  async (cluster) => {
+    const shop = await createShop(cluster);
+    await using admin = await shop.connect();
+
+    using rpc = await Rpc.open(cluster.address("node3"));
+    const streams = openStreams(rpc);
     for (const ID of [1, 2]) {
       await callEtcd(cluster, "lease/grant", { ID, TTL: 600 });
     }
-    await useStreams(bytes("1"));
-    const lock = (lease: number) =>
-      callEtcd(cluster, "lock/lock", { name: btoa("lock"), lease });
-    const { key } = await lock(1);
-    const waiter = lock(2);
-    waiter.catch(() => {}); // If the test fails early, this rejection would hide the cause.
-    await eventually(
-      "the waiter is in line",
-      async () => await admin.get("lock/2") !== null,
-    );
+    await streams.use(bytes("1"));
+    const { key, waiter } = await queueForLock(cluster, admin);
     await using kv = await shop.connect({
       addresses: [cluster.address("node3")],
     });
@@ -91,15 +134,7 @@ clusterTest(
     };
     await createWatch();
 
-    // Some of etcd's clients never resume a watch.
-    const patient = await fetch(`http://${cluster.address("node3")}/v3/watch`, {
-      method: "POST",
-      headers,
-      body: JSON.stringify({ create_request: { key: btoa("d") } }),
-    });
-    const chunks = patient.body!.pipeThrough(new TextDecoderStream())
-      .getReader();
-    assertStringIncludes((await chunks.read()).value!, '"created":true');
+    const chunks = await watchWithoutResuming(cluster);
 
     // The heartbeats of the leader still arrive.
     const link = cluster.proxy("node3", "node2");
@@ -123,8 +158,8 @@ clusterTest(
     assertEquals(error.code, "NO_LEADER");
     await createWatch();
     watches.cancel();
-    await useStreams(new Uint8Array(1_000_000));
-    await useStreams(bytes("3"));
+    await streams.use(new Uint8Array(1_000_000));
+    await streams.use(bytes("3"));
     await kv.put("d", "during");
     assertEquals((await kv.get("a"))?.version, 3);
     await callEtcd(cluster, "lock/unlock", { key });
@@ -135,12 +170,9 @@ clusterTest(
       "node3 serves by itself",
       async () => !await isPassingOn(),
     );
-    await useStreams(bytes("4"));
+    await streams.use(bytes("4"));
     assertStringIncludes((await chunks.read()).value!, btoa("during"));
     await chunks.cancel();
-    for (const stream of [pipeline, renewals]) {
-      stream.end();
-      assertEquals(await stream.all(), []);
-    }
+    await streams.end();
   },
 );

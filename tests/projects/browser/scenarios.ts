@@ -62,6 +62,100 @@ const CURVE_BY_NINTH = `(async () => {
   return ninths.join("");
 })()`;
 
+function orderKeyOf(at: number): string {
+  return `order/${String(at).padStart(5, "0")}`;
+}
+
+/** Writes 30,000 orders, and returns the keys of the 18 orders that have failed. */
+async function putOrders(sales: Client): Promise<string[]> {
+  // The first and the last key, and the keys on both sides of the end of a page.
+  const failed = [
+    0,
+    999,
+    1000,
+    ...Array.from({ length: 14 }, (_, at) => 2001 * (at + 1)),
+    29_999,
+  ];
+  for (let first = 0; first < 30_000; first += 1000) {
+    const batch = sales.atomic();
+    for (let at = first; at < first + 1000; at++) {
+      const status = failed.includes(at) ? "failed" : "paid";
+      const order =
+        `{"id":9007199254740993${at},"status":"${status}","city":"Zürich"}`;
+      batch.put(orderKeyOf(at), order, at === 999 ? { ttlMs: 3_600_000 } : {});
+    }
+    await batch.commit();
+  }
+  return failed.map(orderKeyOf);
+}
+
+/** Gives the queue `mail` one dead letter, one schedule and 21 ready messages. */
+async function fillMailQueue(kv: Client): Promise<void> {
+  const mail = kv.queue("mail");
+  await mail.enqueue("hello", { id: "greeting", backoffMs: [] });
+  const failing = await mail.listen(
+    () => Promise.reject(new Error("mailbox full")),
+    { onError() {} },
+  );
+  await eventually(
+    "a dead letter",
+    async () => (await mail.status()).dead === 1,
+  );
+  await failing.stop();
+  await mail.schedule("digest", MARKUP, { cron: "0 0 29 2 *" });
+  for (let at = 1; at <= 21; at++) await mail.enqueue(`number ${at}`);
+}
+
+/** Follows the changes of the database `events`, with a pause during which it is split. */
+async function followAcrossSplit(tab: Tab, events: Client): Promise<void> {
+  await tab.follow("Live");
+  await tab.see("Waiting for changes.");
+  // The page gets the changes from before and after splits that it has missed.
+  await tab.press("Pause");
+  await tab.see("Paused.");
+  const long = "y".repeat(200);
+  const putLong = (name: string) => events.put(`${name}/${long}`, long);
+  await Promise.all(Array.from("abcd", putLong));
+  await events.databases.split("events", { shards: 6 });
+  await Promise.all(Array.from("efgh", putLong));
+  await tab.press("Resume");
+  for (const name of "abcdefgh") await tab.see(`${name}/${long}`);
+  await events.put("a/large", "z".repeat(100_000));
+  await tab.see("Some changes may be missing");
+  assertEquals(await tab.page.locator("tbody tr").count(), 9);
+  await tab.checkClipping();
+}
+
+/** Deletes the database `events`, which is only possible after typing its name. */
+async function deleteEvents(tab: Tab): Promise<void> {
+  await tab.go("admin");
+  await tab.press("Delete the database events");
+  assert(
+    await tab.dialog.getByRole("button", { name: "Delete" }).isDisabled(),
+  );
+  await tab.page.keyboard.press("Escape");
+  await tab.act("Delete the database events", "Delete", {
+    "Type events to confirm": "events",
+  });
+  await tab.page.getByRole("link", { name: "events" }).waitFor({
+    state: "hidden",
+  });
+}
+
+/** Downloads a backup, and verifies that it has the database `events`. */
+async function downloadBackup(
+  { cluster, tab, dkv }: Pick<Setting, "cluster" | "tab" | "dkv">,
+): Promise<void> {
+  const saved = tab.page.waitForEvent("download");
+  await tab.act("Download a backup", "Download");
+  await (await saved).saveAs(cluster.path("all.backup"));
+  await tab.press("Close");
+  assertMatch(
+    await dkv(`dkv backup --verify ${cluster.path("all.backup")}`),
+    /events/,
+  );
+}
+
 const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
   async "sign in over TLS"({ tab }) {
     await tab.go("");
@@ -256,26 +350,8 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
       timeoutMs: 30_000,
       database: "sales",
     });
-    const keyOf = (at: number) => `order/${String(at).padStart(5, "0")}`;
-    // The first and the last key, and the keys on both sides of the end of a page.
-    const failed = [
-      0,
-      999,
-      1000,
-      ...Array.from({ length: 14 }, (_, at) => 2001 * (at + 1)),
-      29_999,
-    ];
-    for (let first = 0; first < 30_000; first += 1000) {
-      const batch = sales.atomic();
-      for (let at = first; at < first + 1000; at++) {
-        const status = failed.includes(at) ? "failed" : "paid";
-        const order =
-          `{"id":9007199254740993${at},"status":"${status}","city":"Zürich"}`;
-        batch.put(keyOf(at), order, at === 999 ? { ttlMs: 3_600_000 } : {});
-      }
-      await batch.commit();
-    }
-    const expected = await sales.getMany(failed.map(keyOf));
+    const failed = await putOrders(sales);
+    const expected = await sales.getMany(failed);
 
     // This quota is too small for the scan, which waits instead of failing.
     await kv.databases.setQuota("sales", { requestsPerSecond: 1 });
@@ -292,7 +368,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see("Found 18 records in 30,000 keys.");
     const table = tab.page.getByRole("table", { name: "Records" });
     const keys = await table.getByRole("rowheader").allInnerTexts();
-    assertEquals(keys.map((key) => `order/${key}`), failed.map(keyOf));
+    assertEquals(keys.map((key) => `order/${key}`), failed);
     await tab.see(/^TTL \d+ min/, table.getByRole("row", { name: "00999" }));
     assertEquals(
       await tab.page.getByRole("button", { name: /^Delete/ }).count(),
@@ -778,19 +854,8 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
   async "pause a queue, run its schedule, and follow its jobs"(
     { kv, tab, dkv },
   ) {
+    await fillMailQueue(kv);
     const mail = kv.queue("mail");
-    await mail.enqueue("hello", { id: "greeting", backoffMs: [] });
-    const failing = await mail.listen(
-      () => Promise.reject(new Error("mailbox full")),
-      { onError() {} },
-    );
-    await eventually(
-      "a dead letter",
-      async () => (await mail.status()).dead === 1,
-    );
-    await failing.stop();
-    await mail.schedule("digest", MARKUP, { cron: "0 0 29 2 *" });
-    for (let at = 1; at <= 21; at++) await mail.enqueue(`number ${at}`);
     await tab.follow("Queues");
     await tab.see("no listeners");
     await tab.assertAccessible();
@@ -933,14 +998,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     );
     assertMatch(await dkv("dkv database list events"), /^ *3 +no/m);
     assertMatch(await dkv("dkv browse --database events"), /^ +8 .* sess:$/m);
-    const saved = tab.page.waitForEvent("download");
-    await tab.act("Download a backup", "Download");
-    await (await saved).saveAs(cluster.path("all.backup"));
-    await tab.press("Close");
-    assertMatch(
-      await dkv(`dkv backup --verify ${cluster.path("all.backup")}`),
-      /events/,
-    );
+    await downloadBackup({ cluster, tab, dkv });
     await tab.follow("events");
     await tab.follow(/^h\/ 1 key/);
     await tab.follow(/^1$/);
@@ -954,34 +1012,8 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see("sms in a/");
     await dkv(await tab.act("Pause sms in b/", "Pause"));
     assertMatch(await dkv("dkv queue list"), /^sms .* paused +events +b\/$/m);
-    await tab.follow("Live");
-    await tab.see("Waiting for changes.");
-    // The page gets the changes from before and after splits that it has missed.
-    await tab.press("Pause");
-    await tab.see("Paused.");
-    const long = "y".repeat(200);
-    const putLong = (name: string) => events.put(`${name}/${long}`, long);
-    await Promise.all(Array.from("abcd", putLong));
-    await events.databases.split("events", { shards: 6 });
-    await Promise.all(Array.from("efgh", putLong));
-    await tab.press("Resume");
-    for (const name of "abcdefgh") await tab.see(`${name}/${long}`);
-    await events.put("a/large", "z".repeat(100_000));
-    await tab.see("Some changes may be missing");
-    assertEquals(await tab.page.locator("tbody tr").count(), 9);
-    await tab.checkClipping();
-    await tab.go("admin");
-    await tab.press("Delete the database events");
-    assert(
-      await tab.dialog.getByRole("button", { name: "Delete" }).isDisabled(),
-    );
-    await tab.page.keyboard.press("Escape");
-    await tab.act("Delete the database events", "Delete", {
-      "Type events to confirm": "events",
-    });
-    await tab.page.getByRole("link", { name: "events" }).waitFor({
-      state: "hidden",
-    });
+    await followAcrossSplit(tab, events);
+    await deleteEvents(tab);
   },
 
   async "a user who may read one prefix"({ open, dkv }) {

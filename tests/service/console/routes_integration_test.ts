@@ -86,30 +86,83 @@ async function post(
   return { status: response.status, data, text: toLatin1(data) };
 }
 
+/** The methods that serve each caller. */
+const OPEN_METHODS = {
+  stranger: ["Cluster/Status"],
+  forger: [],
+  ended: ["Cluster/Status"],
+  // Every user may have leases, and know the revision of `default`.
+  ann: [
+    "KeyValue/Grant",
+    "KeyValue/Revoke",
+    "KeyValue/KeepAlive",
+    "KeyValue/KeepAliveOnce",
+    "KeyValue/TimeToLive",
+    "History/Locate",
+    "Databases/ListDatabases",
+    "Cluster/Status",
+    "Cluster/Top",
+  ],
+};
+
+/** The node serves the console's own files, and no other module. */
+async function checkFiles(url: string): Promise<void> {
+  await assertConsoleComplete(url);
+  const page = await fetch(url);
+  assertMatch(await page.text(), /<script type="module"/);
+  assertMatch(
+    page.headers.get("content-security-policy")!,
+    /default-src 'none'.*frame-ancestors 'none'/,
+  );
+  for (
+    const path of [
+      "/static/service/console/routes.ts",
+      "/static/node.ts",
+      "/static/constructor",
+    ]
+  ) {
+    const response = await fetch(url + path);
+    await response.body?.cancel();
+    assertEquals(response.status, 404);
+  }
+}
+
+/** Another site can make no call unless it is listed, and can never read the metrics. */
+async function checkOtherSites(url: string): Promise<void> {
+  const status = `${url}/kvstore.v1.Cluster/Status`;
+  assertEquals((await post(status, { origin: url })).status, 200);
+  assertEquals(
+    (await post(status, { origin: "http://example.org" })).status,
+    403,
+  );
+  const listed = { origin: "https://shop.example" };
+  assertEquals((await post(status, listed)).status, 200);
+  assertEquals(
+    (await post(status, { "content-type": "text/plain" })).status,
+    415,
+  );
+  const metrics = await fetch(`${url}/metrics`, { headers: listed });
+  await metrics.body?.cancel();
+  assertEquals(metrics.status, 403);
+  for (const request of ["GET /", "POST /kvstore.v1.Cluster/Status"]) {
+    using socket = await openSocket(new URL(url).host);
+    await socket.write(
+      bytes(
+        `${request} HTTP/1.1\r\nHost: example.org\r\nContent-Length: 0\r\n\r\n`,
+      ),
+    );
+    const head = new Uint8Array(12);
+    await socket.read(head);
+    assertEquals(head, bytes("HTTP/1.1 403"));
+  }
+}
+
 clusterTest(
   "console: its routes give nothing to other sites, strangers and users without permissions",
   { ...ONE_NODE, kvConnect: {}, httpOrigins: ["https://shop.example"] },
   async (cluster) => {
     const url = cluster.httpUrl("node1");
-    await assertConsoleComplete(url);
-    const page = await fetch(url);
-    assertMatch(await page.text(), /<script type="module"/);
-    assertMatch(
-      page.headers.get("content-security-policy")!,
-      /default-src 'none'.*frame-ancestors 'none'/,
-    );
-    for (
-      const path of [
-        "/static/service/console/routes.ts",
-        "/static/node.ts",
-        "/static/constructor",
-      ]
-    ) {
-      const response = await fetch(url + path);
-      await response.body?.cancel();
-      assertEquals(response.status, 404);
-    }
-    const status = `${url}/kvstore.v1.Cluster/Status`;
+    await checkFiles(url);
     const dkv = async (command: string) => {
       const { code, err } = await run(command.split(" "), {
         env: {
@@ -128,31 +181,7 @@ clusterTest(
         "auth enable",
       ]
     ) await dkv(command);
-    assertEquals((await post(status, { origin: url })).status, 200);
-    assertEquals(
-      (await post(status, { origin: "http://example.org" })).status,
-      403,
-    );
-    const listed = { origin: "https://shop.example" };
-    assertEquals((await post(status, listed)).status, 200);
-    assertEquals(
-      (await post(status, { "content-type": "text/plain" })).status,
-      415,
-    );
-    const metrics = await fetch(`${url}/metrics`, { headers: listed });
-    await metrics.body?.cancel();
-    assertEquals(metrics.status, 403);
-    for (const request of ["GET /", "POST /kvstore.v1.Cluster/Status"]) {
-      using socket = await openSocket(new URL(url).host);
-      await socket.write(
-        bytes(
-          `${request} HTTP/1.1\r\nHost: example.org\r\nContent-Length: 0\r\n\r\n`,
-        ),
-      );
-      const head = new Uint8Array(12);
-      await socket.read(head);
-      assertEquals(head, bytes("HTTP/1.1 403"));
-    }
+    await checkOtherSites(url);
     const logIn = async (user: string) => {
       const path = PATHS.find((one) => one.endsWith("LogIn"));
       const { data } = await post(url + path, {}, { user, password: "secret" });
@@ -176,26 +205,9 @@ clusterTest(
         assert(!/voter/.test(text) || caller === "ann", text);
         served.push(path);
       }
-      const open = {
-        stranger: ["Cluster/Status"],
-        forger: [],
-        ended: ["Cluster/Status"],
-        // Every user may have leases, and know the revision of `default`.
-        ann: [
-          "KeyValue/Grant",
-          "KeyValue/Revoke",
-          "KeyValue/KeepAlive",
-          "KeyValue/KeepAliveOnce",
-          "KeyValue/TimeToLive",
-          "History/Locate",
-          "Databases/ListDatabases",
-          "Cluster/Status",
-          "Cluster/Top",
-        ],
-      };
       assertEquals(
         served,
-        open[caller as "ann"].map((name) => `/kvstore.v1.${name}`),
+        OPEN_METHODS[caller as "ann"].map((name) => `/kvstore.v1.${name}`),
         caller,
       );
     }

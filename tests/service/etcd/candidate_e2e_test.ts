@@ -2,7 +2,12 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
-import { clusterTest, eventually, PATIENT } from "../../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  PATIENT,
+  type TestCluster,
+} from "../../harness/cluster.ts";
 import { bytes } from "../../harness/load.ts";
 import { EtcdClient } from "./client.ts";
 
@@ -87,6 +92,26 @@ clusterTest(
   },
 );
 
+/** Waits until a node has lost its connections to all replicas of the database `single`. */
+async function cutOff(cluster: TestCluster, id: string): Promise<void> {
+  // This closes the node's connections, and holds back its new ones.
+  cluster.reconnect(id);
+  cluster.isolate(id);
+  await eventually("the node reaches no replica", async () => {
+    const { proxies } = await cluster.status(id, { database: "single" });
+    return !proxies;
+  });
+}
+
+/** The line of a node's metrics that counts the requests of `Unlock`. */
+async function receivedUnlocks(
+  cluster: TestCluster,
+  id: string,
+): Promise<string> {
+  const { text } = await cluster.page(id, "/metrics");
+  return text.match(/^grpc_server_msg_received_total.*"Unlock".*$/m)![0];
+}
+
 clusterTest(
   "etcd: an Unlock that has waited in a frozen node is refused, even without a cancellation",
   { settings: { ...PATIENT, requestTimeoutMs: 60_000 }, proxied: true },
@@ -138,24 +163,15 @@ clusterTest(
     // The node also remembers a freeze while an Unlock waits for a connection to a replica.
     const single = places[1]!;
     await client.call("Lock.Lock", lock("lock", OWN), single);
-    // This closes the node's connections, and holds back its new ones.
-    cluster.reconnect(frozen);
-    cluster.isolate(frozen);
-    await eventually("the node reaches no replica", async () => {
-      const { proxies } = await cluster.status(frozen, { database: "single" });
-      return !proxies;
-    });
-    const received = async () =>
-      (await cluster.page(frozen, "/metrics")).text
-        .match(/^grpc_server_msg_received_total.*"Unlock".*$/m)![0];
-    const before = await received();
+    await cutOff(cluster, frozen);
+    const before = await receivedUnlocks(cluster, frozen);
     const waiting = late.tryCall("Lock.Unlock", key, {
       ...single,
       timeoutMs: 60_000,
     });
     await eventually(
       "the Unlock waits",
-      async () => await received() !== before,
+      async () => await receivedUnlocks(cluster, frozen) !== before,
     );
     cluster.freeze(frozen);
     await delay(1000);

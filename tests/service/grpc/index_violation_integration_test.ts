@@ -12,24 +12,29 @@ import { ETCD_API, GrpcClient } from "../../harness/grpc_client.ts";
 import { kindsTest } from "../../harness/kinds.ts";
 
 const ALREADY_EXISTS = 6;
+const PASSWORD = "correct horse battery staple";
+
+/** Adds a user who may use only `u/own/` in the database `name`. User and role get that name. */
+async function addRestrictedUser(users: Users, name: string): Promise<void> {
+  await users.addRole(name);
+  const own = { prefix: "u/own/" };
+  await users.grantPermission(name, "readWrite", own, { database: name });
+  await users.add(name, PASSWORD);
+  await users.grantRole(name, name);
+}
 
 kindsTest(
   "indexes: a violation names the other record only to a caller who may read it",
   { ...ONE_NODE, secure: true },
   async (cluster, database) => {
     const { name } = database;
-    const password = "correct horse battery staple";
     await using root = await database.connect();
     const users = new Users(root);
-    await users.addRole(name);
-    const own = { prefix: "u/own/" };
-    await users.grantPermission(name, "readWrite", own, { database: name });
-    await users.add(name, password);
-    await users.grantRole(name, name);
+    await addRestrictedUser(users, name);
     await using kv = await database.connect({
       tls: { ca: cluster.tls.ca },
       user: name,
-      password,
+      password: PASSWORD,
     });
     const index = { prefix: "u/", name: "n", unique: true };
     await root.indexes.create(index);

@@ -133,63 +133,83 @@ const REFUSAL_REGEXP =
   /Authentication is enabled|user name is empty|no permission|does not exist|permission denied|Only nodes may|The certificate of the client|has a new password|invalid auth token/;
 const TIMEOUT_MS = 5000;
 
+/**
+ * Adds the users of {@linkcode callersOf}, and a key with a lease in each database. Returns a token
+ * from `logIn` for a user whose password has changed since.
+ */
+async function addUsers(
+  cluster: TestCluster,
+  logIn: (request: { user: string; password: string }) => Promise<string>,
+): Promise<string> {
+  const [address = ""] = cluster.addresses;
+  await using root = await connect(address, { tls: cluster.tls });
+  const users = new Users(root);
+  await users.add("ann", "secret");
+  await users.add("old", "secret");
+  await users.grantRole("old", "root");
+  const login = await logIn({ user: "old", password: "secret" });
+  await users.setPassword("old", "new");
+  await users.addTokenUser("web", { database: "default" });
+  // Bob may use all keys of `default`, but his calls are for another database.
+  await root.databases.create("orders");
+  await users.addRole("all");
+  await users.grantPermission("all", "readWrite", { prefix: "" });
+  await users.add("bob", undefined, { database: "orders" });
+  await users.grantRole("bob", "all");
+  const { tls } = cluster;
+  await using orders = await connect(address, { tls, database: "orders" });
+  for (const client of [root, orders]) {
+    await new LowLevel(client).grant({ lease: 1n, ttlMs: 60_000 });
+    await client.put("k", "v", { lease: 1n });
+  }
+  return /"token":"([^"]+)"/.exec(login)![1]!;
+}
+
+/** Returns a client for each kind of caller who must be refused. */
+async function callersOf(cluster: TestCluster) {
+  const certificateOf = (owner: CertificateOwner, days?: number) =>
+    createCertificate(owner, cluster.authority!, days);
+  const open = (pair?: KeyPair) => clientOf(cluster, pair);
+  const node1 = { type: "node", id: "node1", hosts: [] } as const;
+  const root = { type: "user", name: "root" } as const;
+  const other = await createAuthority("test");
+  return {
+    unauthenticated: open(),
+    user: await userClient(cluster, "ann"),
+    "user elsewhere": await userClient(cluster, "bob"),
+    // A user who can only use a database of Deno KV, with an access token.
+    denoKv: await userClient(cluster, "web"),
+    // A user with the name of a node still doesn't count as a node.
+    impostor: await userClient(cluster, "node1"),
+    node: open(await certificateOf(node1)),
+    "expired node": open(await certificateOf(node1, -1)),
+    "expired root": open(await certificateOf(root, -1)),
+    "foreign node": open(await createCertificate(node1, other)),
+    "foreign root": open(await createCertificate(root, other)),
+  };
+}
+
 clusterTest(
   "permissions: every method refuses unauthenticated clients, users without roles and false certificates",
   { ...ONE_NODE, secure: true, kvConnect: {} },
   async (cluster) => {
     const { PEER_SERVICE } = await import("../../../cluster/peer/rpc.ts");
     const methods = { ...await clientMethods(), ...peerMethods(PEER_SERVICE) };
-    const [address = ""] = cluster.addresses;
-    const certificateOf = (owner: CertificateOwner, days?: number) =>
-      createCertificate(owner, cluster.authority!, days);
-    const open = (pair?: KeyPair) => clientOf(cluster, pair);
-    const admin = open({ certificate: cluster.tls.cert, key: cluster.tls.key });
-    let oldToken = "";
-    {
-      await using root = await connect(address, { tls: cluster.tls });
-      const users = new Users(root);
-      await users.add("ann", "secret");
-      await users.add("old", "secret");
-      await users.grantRole("old", "root");
-      const method = methods["kvstore.v1.Users.LogIn"]!;
-      const request = { user: "old", password: "secret" };
-      const login = await outcomeOf(admin, { method, request });
-      oldToken = /"token":"([^"]+)"/.exec(login)![1]!;
-      await users.setPassword("old", "new");
-      await users.addTokenUser("web", { database: "default" });
-      // Bob may use all keys of `default`, but his calls are for another database.
-      await root.databases.create("orders");
-      await users.addRole("all");
-      await users.grantPermission("all", "readWrite", { prefix: "" });
-      await users.add("bob", undefined, { database: "orders" });
-      await users.grantRole("bob", "all");
-      const { tls } = cluster;
-      await using orders = await connect(address, { tls, database: "orders" });
-      for (const client of [root, orders]) {
-        await new LowLevel(client).grant({ lease: 1n, ttlMs: 60_000 });
-        await client.put("k", "v", { lease: 1n });
-      }
-    }
+    const admin = clientOf(cluster, {
+      certificate: cluster.tls.cert,
+      key: cluster.tls.key,
+    });
+    const logIn = methods["kvstore.v1.Users.LogIn"]!;
+    const oldToken = await addUsers(
+      cluster,
+      (request) => outcomeOf(admin, { method: logIn, request }),
+    );
     const list = methods["etcdserverpb.Cluster.MemberList"]!;
     const [, id] = /"ID":"(\d+)"/.exec(
       await outcomeOf(admin, { method: list, request: {} }),
     ) ?? [];
-    const node1 = { type: "node", id: "node1", hosts: [] } as const;
-    const root = { type: "user", name: "root" } as const;
-    const other = await createAuthority("test");
     const callers = {
-      unauthenticated: open(),
-      user: await userClient(cluster, "ann"),
-      "user elsewhere": await userClient(cluster, "bob"),
-      // A user who can only use a database of Deno KV, with an access token.
-      denoKv: await userClient(cluster, "web"),
-      // A user with the name of a node still doesn't count as a node.
-      impostor: await userClient(cluster, "node1"),
-      node: open(await certificateOf(node1)),
-      "expired node": open(await certificateOf(node1, -1)),
-      "expired root": open(await certificateOf(root, -1)),
-      "foreign node": open(await createCertificate(node1, other)),
-      "foreign root": open(await createCertificate(root, other)),
+      ...await callersOf(cluster),
       // A token counts more than a certificate, here root's certificate.
       "old token": admin,
     };

@@ -99,6 +99,63 @@ async function allPages<Item>(
 const KEEP = { ageMs: 3_600_000, bytes: LIMITS.keptBytesMax };
 const FAILURE = { name: "Error", message: "no", stack: "at x" };
 
+/** Operations on a queue that are malformed, each with a text that its refusal must contain. */
+function malformedOperations(queue: Uint8Array): [object, string][] {
+  const schedule = { message: { queue }, name: "n" };
+  const finish = { queue, lease: 1, id: "a", delivery: 1 };
+  const failure = { ...finish, errors: [FAILURE] };
+  const configure = (settings: object) => (
+    { configureQueue: { queue, ...settings } }
+  );
+  return [
+    [{ enqueue: { queue: bytes("mail") } }, "queue:NAME/"],
+    [{ enqueue: { queue: bytes("queue:a/\0queue:b/") } }, "zero byte"],
+    [{ enqueue: { queue, delayMs: -1 } }, "delay"],
+    [{ enqueue: { queue, priority: 1_000_001 } }, "priority"],
+    [{ enqueue: { queue, id: "x".repeat(256) } }, "id"],
+    [{ enqueue: { queue, backoff: { pausesMs: [-1] } } }, "backoff"],
+    [{ enqueue: { queue, keysIfUndelivered: [bytes("k")] } }, "Deno KV"],
+    [{ enqueue: { queue, timeoutMs: -1 } }, "time limit"],
+    [{ enqueue: { queue, rerun: true } }, "needs an id"],
+    [{ enqueue: { queue, keepIdMs: 1 } }, "needs an id"],
+    [{ finish: { ...finish, giveUp: true } }, "need an error"],
+    [{ finish: { ...finish, retryAfterMs: 0 } }, "need an error"],
+    [{ finish: { ...failure, retryAfterMs: -1 } }, "retry"],
+    [{ finish: { ...failure, retryAfterMs: 1, giveUp: true } }, "both"],
+    [{ finish: { ...failure, result: bytes("1") } }, "no result"],
+    [{ finish: { ...failure, isUnstarted: true } }, "unstarted"],
+    [configure({ queue: bytes("mail") }), "queue:NAME/"],
+    [configure({ rateLimit: { perMs: 1000 } }), "count"],
+    [configure({ rateLimit: { count: 1_000_001, perMs: 1000 } }), "count"],
+    [configure({ rateLimit: { count: 1, perMs: 9 } }), "period"],
+    [configure({ rateLimit: { count: 1, perMs: 86_400_001 } }), "period"],
+    [configure({ defaults: { priority: -1_000_001 } }), "priority"],
+    [configure({ defaults: { timeoutMs: -1 } }), "time limit"],
+    [configure({ defaults: { keepIdMs: -1 } }), "keep an id"],
+    [configure({ defaults: { backoff: { pausesMs: [-1] } } }), "backoff"],
+    [configure({ keep: { bytes: 1 } }), "time to keep"],
+    [configure({ keep: { ageMs: 1 } }), "bytes"],
+    [configure({ keep: { ...KEEP, bytes: KEEP.bytes + 1 } }), "bytes"],
+    [{ changeMessages: { queue, action: "DROP" } }, "all_through"],
+    [{ changeMessages: { queue, allThrough: -1 } }, "all_through"],
+    [{ changeMessages: { queue, action: "RUN_SCHEDULE" } }, "name"],
+    [{ schedule: { ...schedule, everyMs: 1 } }, "interval"],
+    [{ schedule: { ...schedule, cron: "61 * * * *" } }, "61"],
+    [{ schedule: { ...schedule, cron: "0 0 30 2 *" } }, "never"],
+    [
+      { schedule: { ...schedule, cron: "* * * * *", timeZone: "Mars" } },
+      "Mars",
+    ],
+    [{
+      schedule: {
+        ...schedule,
+        cron: "* 2 * 3 0L",
+        timeZone: "Europe/Berlin",
+      },
+    }, "0L"],
+  ];
+}
+
 export const QUEUES: Steps = {
   "a listener on any node gets its messages, and completes each once": async (
     { rpcs },
@@ -339,71 +396,19 @@ export const QUEUES: Steps = {
     { rpcs: [rpc] },
   ) => {
     const queue = bytes("queue:invalid/");
-    const schedule = { message: { queue }, name: "n" };
     const finish = { queue, lease: 1, id: "a", delivery: 1 };
-    const failure = { ...finish, errors: [FAILURE] };
-    const configure = (settings: object) => (
-      { configureQueue: { queue, ...settings } }
-    );
     /** The valid operations before the invalid operation must have no effect. */
     const refuse = (invalid: object, code: string, named: string) =>
       assertRefused(
         transact(
           rpc,
           { enqueue: { queue } },
-          configure({ isPaused: true }),
+          { configureQueue: { queue, isPaused: true } },
           invalid,
         ),
         { code, includes: [named] },
       );
-    const malformed: [object, string][] = [
-      [{ enqueue: { queue: bytes("mail") } }, "queue:NAME/"],
-      [{ enqueue: { queue: bytes("queue:a/\0queue:b/") } }, "zero byte"],
-      [{ enqueue: { queue, delayMs: -1 } }, "delay"],
-      [{ enqueue: { queue, priority: 1_000_001 } }, "priority"],
-      [{ enqueue: { queue, id: "x".repeat(256) } }, "id"],
-      [{ enqueue: { queue, backoff: { pausesMs: [-1] } } }, "backoff"],
-      [{ enqueue: { queue, keysIfUndelivered: [bytes("k")] } }, "Deno KV"],
-      [{ enqueue: { queue, timeoutMs: -1 } }, "time limit"],
-      [{ enqueue: { queue, rerun: true } }, "needs an id"],
-      [{ enqueue: { queue, keepIdMs: 1 } }, "needs an id"],
-      [{ finish: { ...finish, giveUp: true } }, "need an error"],
-      [{ finish: { ...finish, retryAfterMs: 0 } }, "need an error"],
-      [{ finish: { ...failure, retryAfterMs: -1 } }, "retry"],
-      [{ finish: { ...failure, retryAfterMs: 1, giveUp: true } }, "both"],
-      [{ finish: { ...failure, result: bytes("1") } }, "no result"],
-      [{ finish: { ...failure, isUnstarted: true } }, "unstarted"],
-      [configure({ queue: bytes("mail") }), "queue:NAME/"],
-      [configure({ rateLimit: { perMs: 1000 } }), "count"],
-      [configure({ rateLimit: { count: 1_000_001, perMs: 1000 } }), "count"],
-      [configure({ rateLimit: { count: 1, perMs: 9 } }), "period"],
-      [configure({ rateLimit: { count: 1, perMs: 86_400_001 } }), "period"],
-      [configure({ defaults: { priority: -1_000_001 } }), "priority"],
-      [configure({ defaults: { timeoutMs: -1 } }), "time limit"],
-      [configure({ defaults: { keepIdMs: -1 } }), "keep an id"],
-      [configure({ defaults: { backoff: { pausesMs: [-1] } } }), "backoff"],
-      [configure({ keep: { bytes: 1 } }), "time to keep"],
-      [configure({ keep: { ageMs: 1 } }), "bytes"],
-      [configure({ keep: { ...KEEP, bytes: KEEP.bytes + 1 } }), "bytes"],
-      [{ changeMessages: { queue, action: "DROP" } }, "all_through"],
-      [{ changeMessages: { queue, allThrough: -1 } }, "all_through"],
-      [{ changeMessages: { queue, action: "RUN_SCHEDULE" } }, "name"],
-      [{ schedule: { ...schedule, everyMs: 1 } }, "interval"],
-      [{ schedule: { ...schedule, cron: "61 * * * *" } }, "61"],
-      [{ schedule: { ...schedule, cron: "0 0 30 2 *" } }, "never"],
-      [
-        { schedule: { ...schedule, cron: "* * * * *", timeZone: "Mars" } },
-        "Mars",
-      ],
-      [{
-        schedule: {
-          ...schedule,
-          cron: "* 2 * 3 0L",
-          timeZone: "Europe/Berlin",
-        },
-      }, "0L"],
-    ];
-    for (const [invalid, named] of malformed) {
+    for (const [invalid, named] of malformedOperations(queue)) {
       await refuse(invalid, "MALFORMED", named);
     }
     const value = new Uint8Array(LIMITS.messageBytesMax + 1);

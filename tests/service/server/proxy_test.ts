@@ -33,6 +33,35 @@ async function start(handlers: object, proxyTo: ProxyRoute) {
   };
 }
 
+/** Returns a function that makes a call, and resolves to the response or the error, as text. */
+function callerOf(client: Grpc.Client) {
+  return (name: keyof typeof SERVICE, request = "key"): Promise<string> => {
+    const { promise, resolve } = Promise.withResolvers<string>();
+    const { path } = SERVICE[name];
+    const bytes = Buffer.from(request);
+    client.makeUnaryRequest(
+      path,
+      itself,
+      itself,
+      bytes,
+      (error, response) =>
+        resolve(
+          error
+            ? `${error.details} ${error.metadata.get("dkv-code")}`
+            : String(response),
+        ),
+    );
+    return promise;
+  };
+}
+
+/** Begins calls that never send their request. */
+function beginCalls(connection: RawClient, count: number): void {
+  for (let at = 0; at < count; at++) {
+    connection.call(SERVICE.Get.path, null, { isEnd: false });
+  }
+}
+
 needs(
   NODE_NEEDS,
   "proxy: calls that need the current state go to the leader",
@@ -61,24 +90,7 @@ needs(
     using leader = await startNode("leader");
     const credentials = grpc.credentials.createInsecure();
     const client = new grpc.Client(follower.address, credentials);
-    const call = (name: keyof typeof SERVICE, request = "key") => {
-      const { promise, resolve } = Promise.withResolvers<string>();
-      const { path } = SERVICE[name];
-      const bytes = Buffer.from(request);
-      client.makeUnaryRequest(
-        path,
-        itself,
-        itself,
-        bytes,
-        (error, response) =>
-          resolve(
-            error
-              ? `${error.details} ${error.metadata.get("dkv-code")}`
-              : String(response),
-          ),
-      );
-      return promise;
-    };
+    const call = callerOf(client);
     try {
       assertEquals(await call("Get"), "follower");
       // Both nodes point to the leader, which must serve the call and not pass it on.
@@ -101,18 +113,14 @@ needs(
       // More calls than fit on one connection.
       using other = await RawClient.connect(follower.address);
       for (const connection of [raw, other]) {
-        for (let count = 0; count < LIMITS.concurrentStreamsMax - 1; count++) {
-          connection.call(SERVICE.Get.path, null, { isEnd: false });
-        }
+        beginCalls(connection, LIMITS.concurrentStreamsMax - 1);
         await connection.flush();
       }
       assertEquals(await call("Get"), "leader");
       // Clients without permissions get only a few places.
       target = { ...target, isUnverified: true };
       using unverified = await RawClient.connect(follower.address);
-      for (let count = 0; count < 100; count++) {
-        unverified.call(SERVICE.Get.path, null, { isEnd: false });
-      }
+      beginCalls(unverified, 100);
       const refused = unverified.call(SERVICE.Get.path, message);
       await unverified.flush();
       assertEquals((await unverified.response(refused)).status, "8");

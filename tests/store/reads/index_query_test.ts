@@ -173,38 +173,48 @@ const filters = fc.record({
   limit: fc.nat(3),
 });
 
+type Filter = typeof filters extends fc.Arbitrary<infer Value> ? Value : never;
+type Records = Map<string, Fields & { revision: number }>;
+
+/** True if a query returns `a` after `b`. */
+function follows(a: Row, b: Row, { reverse }: Filter): boolean {
+  return a.order !== b.order && a.order < b.order === reverse;
+}
+
+/** The model of a query: the first matching row of each record, found without an index. */
+function scan(records: Records, filter: Filter): Row[] {
+  const { groups, start, end } = filter;
+  return [...records].filter(([_, { group }]) =>
+    [group].flat().some((group) => groups.includes(group))
+  )
+    .flatMap(([key, { n, revision }]) =>
+      [n].flat().filter((n) => n >= start && n < end)
+        .map((n) => ({ order: `${n}${key}`, key, revision }))
+    ).sort((a, b) => follows(a, b, filter) ? 1 : -1)
+    .filter((row, _, all) => row === all.find(({ key }) => key === row.key));
+}
+
 Deno.test("index queries: results and comparisons agree with a scan of the records", () => {
   fc.assert(
     fc.property(writes, writes, filters, (before, after, filter) => {
       const { groups, start, end, reverse, skipped, offset, limit } = filter;
       const store = storeWith(INDEX);
-      const records = new Map<string, Fields & { revision: number }>();
+      const records: Records = new Map();
       const write = ([key, fields]: [string, Fields | null]) => {
         applyOne(store, fields ? put(key, JSON.stringify(fields)) : del(key));
         if (fields) records.set(key, { ...fields, revision: store.revision });
         else records.delete(key);
       };
-      const follows = (a: Row, b: Row) =>
-        a.order !== b.order && a.order < b.order === reverse;
-      const scan = (): Row[] =>
-        [...records].filter(([_, { group }]) =>
-          [group].flat().some((group) => groups.includes(group))
-        )
-          .flatMap(([key, { n, revision }]) =>
-            [n].flat().filter((n) => n >= start && n < end)
-              .map((n) => ({ order: `${n}${key}`, key, revision }))
-          ).sort((a, b) => follows(a, b) ? 1 : -1)
-          .filter((row, _, all) =>
-            row === all.find(({ key }) => key === row.key)
-          );
 
       before.forEach(write);
       const bounds = { start: `${start}`, end: `${end}`, reverse };
       const all = feedOf(groups, indexQuery(INDEX, bounds));
-      const cursorRow = scan()[skipped - 1];
+      const cursorRow = scan(records, filter)[skipped - 1];
       const cursor = read(store, all).positions[skipped - 1] ?? "";
       const afterCursor = () =>
-        scan().filter((row) => !cursorRow || follows(row, cursorRow));
+        scan(records, filter).filter((row) =>
+          !cursorRow || follows(row, cursorRow, filter)
+        );
       const matches = afterCursor();
       const seen = matches.slice(0, limit || Infinity);
       const request = { ...all, cursor, limit };
@@ -239,7 +249,7 @@ Deno.test("index queries: results and comparisons agree with a scan of the recor
         matches.length,
       );
       const seenNow = afterCursor().filter((row) =>
-        !page.more || !follows(row, seen.at(-1)!)
+        !page.more || !follows(row, seen.at(-1)!, filter)
       );
       const last = page.more ? page.positions.at(-1)! : "";
       assertEquals(
