@@ -1,6 +1,6 @@
 /**
- * What people agree on and forget: layers, purity, comments, lengths. Where the code is not there
- * yet, a ratchet says how far it is; its numbers only go down.
+ * What people agree on and forget: layers, purity, comments. Where the code is not there yet, a
+ * ratchet says how far it is; its numbers only go down. `scripts/lint_plugin.ts` has more rules.
  *
  * @module
  */
@@ -8,6 +8,8 @@
 import { assertEquals } from "@std/assert";
 import { LIMITS } from "../base/limits.ts";
 import { READABLE_VARIABLES } from "../cli/launch/launcher.ts";
+import manifest from "../deno.json" with { type: "json" };
+import lintPlugin from "../scripts/lint_plugin.ts";
 import { importsOf, withoutComments } from "./harness/imports.ts";
 import { anchorsOf, type Example, examplesOf } from "./harness/markdown.ts";
 import { needs, ROOT } from "./harness/needs.ts";
@@ -193,7 +195,6 @@ const DIRECT_WRITES: Readonly<Record<string, number>> = {
   "cluster/backup/follower.ts": 1,
 };
 
-const FUNCTION_LINES_MAX = 70;
 const COMMENT_COLUMNS_MAX = 100;
 /**
  * The most modules, tests included, that may name the class that holds all parts of a node. Each
@@ -324,31 +325,6 @@ function hits(files: readonly Source[], regexp: RegExp): string[] {
   return found;
 }
 
-/** Functions and methods of a formatted file: `[name, lines]`. */
-function functionLengths(text: string): [string, number][] {
-  const start =
-    /^( *)(?:export )?(?:(?:async|static|override|get|set) )*(?:function\*? )?\*?([#\w$]+)(?:<.*)?\(/;
-  const lines = text.split("\n");
-  const lengths: [string, number][] = [];
-  for (const [at, line] of lines.entries()) {
-    const [, indent = "", name = ""] = line.match(start) ?? [];
-    const isStatement = /^(if|for|while|switch|return|throw|catch|await)$/.test(
-      name,
-    );
-    if (name === "" || isStatement) continue;
-    // A head on one line, or one whose parameters follow; not a call with a function or an object.
-    if (!/\)(: .+)? \{$|\($/.test(line)) continue;
-    // Formatted code closes a body with a brace below the first character of its head.
-    let end = at + 1;
-    const isInside = (l: string) =>
-      l === "" || l.startsWith(`${indent} `) ||
-      (l.startsWith(`${indent})`) && l.endsWith(" {"));
-    while (end < lines.length && isInside(lines[end] ?? "}")) end++;
-    if (lines[end] === `${indent}}`) lengths.push([name, end - at + 1]);
-  }
-  return lengths;
-}
-
 /** The `using` and `await using` declarations of an example that are in no function. */
 function usingOutsideFunctions({ place, text }: Example): string[] {
   // Some examples are fragments, which the parser would refuse.
@@ -370,25 +346,6 @@ function usingOutsideFunctions({ place, text }: Example): string[] {
 }
 
 Deno.test("style: the counters of this test count", () => {
-  const text = [
-    "export function a(",
-    "  b: string,",
-    "): void {",
-    "  call(",
-    "    b,",
-    "  );",
-    "}",
-    "class C {",
-    "  async #d(): Promise<void> {",
-    "    if (x) {",
-    "    }",
-    "    call({",
-    "      b,",
-    "    });",
-    "  }",
-    "}",
-  ].join("\n");
-  assertEquals(functionLengths(text), [["a", 7], ["#d", 7]]);
   assertEquals(
     importsOf(
       "store/x.ts",
@@ -519,7 +476,10 @@ needs(
     );
     assertEquals(hits(code, /\b(TODO|FIXME|XXX|HACK)\b/), []);
     assertEquals(hits(code, /setTimeout\([^)]*,\s*0\)/), []);
-    const modules = code.filter(({ path }) => path.endsWith(".ts"));
+    // Deno demands a default export of a plugin.
+    const modules = code.filter(({ path }) =>
+      path.endsWith(".ts") && path !== "scripts/lint_plugin.ts"
+    );
     assertEquals(
       hits(modules, /^export default\b|^(export )?(const )?enum\b/),
       [],
@@ -582,18 +542,24 @@ needs(["read"], "style: any is for the edges alone", () => {
   assertEquals(hits(code, /(:|<|\bas|,|\|)\s*any\b(?!["' ]\w)/), []);
 });
 
-needs(["read"], "style: functions fit on a screen", () => {
-  const wrong: string[] = [];
-  for (const { path, text } of sources()) {
-    if (!path.endsWith(".ts") || path.includes("/generated/")) continue;
-    for (const [name, lines] of functionLengths(text)) {
-      const key = `${path} ${name}`;
-      const max = FUNCTION_LINES_MAX;
-      if (lines > max) wrong.push(`${key}: ${lines} lines, at most ${max}`);
-    }
-  }
-  assertEquals(wrong, []);
-});
+needs(
+  ["read"],
+  "style: functions also fit on a screen where `deno lint` doesn't look",
+  () => {
+    const isExcluded = (path: string) =>
+      manifest.exclude.some((folder) => path.startsWith(`${folder}/`));
+    const wrong = sources().filter(({ path }) =>
+      path.endsWith(".ts") && isExcluded(path)
+    )
+      .flatMap(({ path, text }) =>
+        Deno.lint.runPlugin(lintPlugin, path, text)
+          .filter(({ id }) => id === "dkv/function-length").map(({ message }) =>
+            `${path}: ${message}`
+          )
+      );
+    assertEquals(wrong, []);
+  },
+);
 
 needs(["read"], "style: comments are wrapped", () => {
   const code = sources().filter(({ path }) => /\.(ts|proto)$/.test(path));
