@@ -48,6 +48,7 @@ export class Proxy implements AsyncDisposable {
   readonly #running = new Set<Promise<void>>();
   #forgotten = new Set<Deno.TcpConn>();
   #refusing = false;
+  readonly #sentBytes = new Map<Deno.TcpConn, number>();
   /**
    * The distance that the proxy simulates. Unlike {@linkcode delay}, it doesn't limit the
    * bandwidth.
@@ -73,6 +74,11 @@ export class Proxy implements AsyncDisposable {
   /** The number of open connections to clients and to the target. */
   get connections(): number {
     return this.#connections.size;
+  }
+
+  /** How many bytes clients have sent on each connection so far, closed connections included. */
+  get sentBytes(): number[] {
+    return [...this.#sentBytes.values()];
   }
 
   /**
@@ -172,6 +178,12 @@ export class Proxy implements AsyncDisposable {
         const count = await from.read(buffer);
         if (count !== null && this.#forgotten.has(from)) continue;
         const chunk = buffer.slice(0, count ?? 0);
+        if (gate === this.#gates.forward) {
+          this.#sentBytes.set(
+            from,
+            (this.#sentBytes.get(from) ?? 0) + chunk.length,
+          );
+        }
         await gate.pass(chunk);
         const travel = this.roundTripMs > 0 && delay(this.roundTripMs / 2);
         written = Promise.all([written, travel]).then(async () => {

@@ -1,8 +1,8 @@
 /** Real nodes whose links carry at most 500 KB a second. */
 
 import { randomBytes } from "node:crypto";
-import { assertEquals } from "@std/assert";
-import { MIB } from "../../../base/limits.ts";
+import { assert, assertEquals } from "@std/assert";
+import { KIB, MIB } from "../../../base/limits.ts";
 import { clusterTest, ONE_NODE, PATIENT } from "../../harness/cluster.ts";
 import { run, runOn } from "../../harness/dkv.ts";
 import { Proxy } from "../../harness/proxy.ts";
@@ -16,14 +16,18 @@ clusterTest(
   { proxied: true, inProcess: true, settings: PATIENT },
   async (cluster) => {
     const leader = await cluster.leader();
-    for (const id of await cluster.followers()) {
-      cluster.proxy(leader, id).delay(CHUNK_MS, "forward");
-    }
+    const links = (await cluster.followers()).map((id) =>
+      cluster.proxy(leader, id)
+    );
+    for (const link of links) link.delay(CHUNK_MS, "forward");
     await using kv = await cluster.connectTo(leader, { timeoutMs: 60_000 });
     await kv.put("key", new Uint8Array(7 * MIB));
-    const lost = cluster.linesOf(leader)
-      .filter((line) => line.includes("lost the connection"));
-    assertEquals(lost, []);
+    // After a lost connection, a second connection would carry the entry again. The other
+    // connections between nodes carry only small messages.
+    const carriers = links.map(({ sentBytes }) =>
+      sentBytes.filter((bytes) => bytes > 256 * KIB).length
+    );
+    assertEquals(Math.max(...carriers), 1, `connections by link: ${carriers}`);
   },
 );
 
@@ -32,7 +36,8 @@ clusterTest(
   ONE_NODE,
   async (cluster) => {
     await using kv = await cluster.connectTo("node1");
-    await kv.put("key", randomBytes(4 * MIB));
+    const value = randomBytes(4 * MIB);
+    await kv.put("key", value);
     const path = cluster.path("all.backup");
     assertEquals((await runOn(cluster, "backup", path)).code, 0);
 
@@ -43,5 +48,11 @@ clusterTest(
       { env: { DKV_ENDPOINTS: proxy.address } },
     );
     assertEquals(code, 0, err);
+    await using copy = await cluster.connectTo("node1", { database: "copy" });
+    const restored = await copy.get("key");
+    assert(
+      restored !== null && value.equals(restored.value),
+      "the copy lacks the value",
+    );
   },
 );
