@@ -11,6 +11,7 @@ import {
   type Scrape,
   scrape,
 } from "../harness/prometheus.ts";
+import { RawClient } from "../harness/raw_http2.ts";
 
 const RULES = `${ROOT}tests/projects/etcd_mixin/alerts.yml`;
 
@@ -50,6 +51,27 @@ programTest(
     const before = await afterLockCalls(2);
     const after = await afterLockCalls(lockCalls(before) + 2);
     assertEquals(await firing(RULES, { before, after }), []);
+  },
+);
+
+programTest(
+  ["promtool"],
+  "etcd's mixin: a call that is slow and fails fires both alerts",
+  async () => {
+    await using cluster = await TestCluster.start(ONE_NODE);
+    const before = await scrape(cluster);
+    // The request never arrives, so the call ends at its deadline. The alert begins at 150 ms.
+    using client = await RawClient.connect(cluster.address("node1"));
+    const call = client.call("/etcdserverpb.KV/Put", null, {
+      more: ["grpc-timeout", "500m"],
+    });
+    await client.flush();
+    await client.response(call);
+    const after = await scrape(cluster);
+    assertEquals(await firing(RULES, { before, after }), [
+      "etcdGRPCRequestsSlow",
+      "etcdHighNumberOfFailedGRPCRequests",
+    ]);
   },
 );
 
