@@ -1,4 +1,12 @@
-/** The modules in `scripts/links/` behave like the packages that they replace. */
+/**
+ * What dkv expects of `@std`. These tests run whatever the names resolve to: with `links` in
+ * `deno.json`, only the stand-ins in `scripts/links/`. So an ordinary run doesn't compare the
+ * stand-ins with the originals.
+ *
+ * After changing an expectation, run this file on the originals too: copy it to the root of a
+ * checkout of https://github.com/denoland/std, and run `deno test std_packages_test.ts` there. It
+ * has passed with @std/assert 1.0.19, @std/cli 1.0.32 and @std/fmt 1.0.10.
+ */
 
 import * as linked from "@std/assert";
 import {
