@@ -70,7 +70,7 @@ const PRUNE_BLOCKS_MAX = 512;
  * How much the table may grow after the disk has become full. A full disk still accepts renewals of
  * leases, and their events would otherwise use up the space that is reserved for deletes.
  */
-const FULL_GROWTH_BYTES_MAX = 256 * KIB;
+export const FULL_GROWTH_BYTES_MAX = 256 * KIB;
 
 export class TimelineTable {
   readonly #sql: Statements;

@@ -6,13 +6,14 @@
 import {
   assertEquals,
   assertGreater,
-  assertLess,
+  assertLessOrEqual,
   assertNotEquals,
   assertRejects,
   assertThrows,
 } from "@std/assert";
 import { cpSync } from "node:fs";
 import fc from "fast-check";
+import { FULL_GROWTH_BYTES_MAX } from "../../../cluster/disk/timeline_table.ts";
 import "../../harness/seed.ts";
 import {
   Archive,
@@ -160,39 +161,91 @@ directoryTest(
 const HOUR_MS = 3_600_000;
 const MINUTE_MS = 60_000;
 
-/**
- * Entry N creates revision N + 1 in minute N. `hours` says how wrong the clocks are at each entry,
- * and `found` which revision the middle of each minute leads to; 0 for a refusal. The leader misses
- * the steps at `restarts`.
- */
-const JUMPS = [
-  { hours: [0, 0, 5, 5, 0, 0], restarts: [], found: [2, 3, 0, 0, 6] },
-  { hours: [0, 0, -5, -5, 0, 0], restarts: [], found: [2, 3, 0, 0, 6] },
-  { hours: [0, 0, 5, 5], restarts: [], found: [0, 0, 0] },
-  { hours: [0, 0, -5, -5], restarts: [], found: [0, 0, 0] },
-  { hours: [-5, -5, 0, 0], restarts: [], found: [0, 0, 4] },
-  { hours: [0, 0, 5, 5, 0, 0], restarts: [2], found: [0, 0, 0, 0, 6] },
-  { hours: [0, 0, -5, -5, 0, 0], restarts: [2, 4], found: [0, 0, 0, 0, 6] },
-];
+/** One entry of the log. The entries are a minute apart, and each writes a key. */
+interface JumpEntry {
+  /** How far the clocks are ahead of the true time. */
+  readonly aheadHours: number;
+  /** True if the node restarts before this entry, and so doesn't see its clock jump. */
+  readonly isAfterRestart?: true;
+  /**
+   * What asking for the true time half a minute after this entry leads to: this entry's revision,
+   * or a refusal. The last entry has no lookup, because the archive ends there.
+   */
+  readonly lookup?: "found" | "refused";
+}
+
+const JUMPS: Readonly<Record<string, readonly JumpEntry[]>> = {
+  "the clocks jump ahead and back": [
+    { aheadHours: 0, lookup: "found" },
+    { aheadHours: 0, lookup: "found" },
+    { aheadHours: 5, lookup: "refused" },
+    { aheadHours: 5, lookup: "refused" },
+    { aheadHours: 0, lookup: "found" },
+    { aheadHours: 0 },
+  ],
+  "the clocks jump back and ahead": [
+    { aheadHours: 0, lookup: "found" },
+    { aheadHours: 0, lookup: "found" },
+    { aheadHours: -5, lookup: "refused" },
+    { aheadHours: -5, lookup: "refused" },
+    { aheadHours: 0, lookup: "found" },
+    { aheadHours: 0 },
+  ],
+  "the clocks jump ahead and stay there, so either time may be the true time": [
+    { aheadHours: 0, lookup: "refused" },
+    { aheadHours: 0, lookup: "refused" },
+    { aheadHours: 5, lookup: "refused" },
+    { aheadHours: 5 },
+  ],
+  "the clocks jump back and stay there": [
+    { aheadHours: 0, lookup: "refused" },
+    { aheadHours: 0, lookup: "refused" },
+    { aheadHours: -5, lookup: "refused" },
+    { aheadHours: -5 },
+  ],
+  "the clocks are behind from the start, and are corrected": [
+    { aheadHours: -5, lookup: "refused" },
+    { aheadHours: -5, lookup: "refused" },
+    { aheadHours: 0, lookup: "found" },
+    { aheadHours: 0 },
+  ],
+  "the clocks jump ahead unseen, and back": [
+    { aheadHours: 0, lookup: "refused" },
+    { aheadHours: 0, lookup: "refused" },
+    { aheadHours: 5, lookup: "refused", isAfterRestart: true },
+    { aheadHours: 5, lookup: "refused" },
+    { aheadHours: 0, lookup: "found" },
+    { aheadHours: 0 },
+  ],
+  "the clocks jump back and ahead, both unseen": [
+    { aheadHours: 0, lookup: "refused" },
+    { aheadHours: 0, lookup: "refused" },
+    { aheadHours: -5, lookup: "refused", isAfterRestart: true },
+    { aheadHours: -5, lookup: "refused" },
+    { aheadHours: 0, lookup: "found", isAfterRestart: true },
+    { aheadHours: 0 },
+  ],
+};
 
 directoryTest(
   "backup/open: after jumps of the clocks, a time is found exactly, or refused with candidates",
   async (parent) => {
-    for (const [number, { hours, restarts, found }] of JUMPS.entries()) {
-      const path = `${parent}/${number}`;
+    for (const [name, entries] of Object.entries(JUMPS)) {
+      const path = `${parent}/${name}`;
       Deno.mkdirSync(path);
       using replica = new Replica();
       const originMs = 24 * HOUR_MS;
-      for (const [round, hour] of hours.entries()) {
+      const revisions: number[] = [];
+      for (const [round, { aheadHours, isAfterRestart }] of entries.entries()) {
         const since = replica.store.state;
-        const isSeen = !restarts.some((restart) => restart === round);
+        const stepHours = aheadHours -
+          (entries[round - 1]?.aheadHours ?? aheadHours);
         replica.apply([put("a")], {
           entryMs: MINUTE_MS,
-          skewMs: originMs + hour * HOUR_MS,
-          clockStepMs: isSeen
-            ? (hour - (hours[round - 1] ?? hour)) * HOUR_MS
-            : 0,
+          skewMs: originMs + aheadHours * HOUR_MS,
+          clockStepMs: isAfterRestart ? 0 : stepHours * HOUR_MS,
         });
+        revisions.push(replica.store.revision);
         const isIncremental = round > 0;
         const header = {
           round,
@@ -213,19 +266,21 @@ directoryTest(
         return (await openBackup(path, { atMs, isAsStamped })).databases[0]!
           .groups[0]!.revision;
       };
-      for (const [at, revision] of found.entries()) {
+      for (const [at, { lookup }] of entries.entries()) {
+        // The first entry is written at minute 1.
         const find = () => revisionAt(at + 1.5);
-        if (revision > 0) {
-          assertEquals(await find(), revision, `${hours} at ${at}`);
-        } else {await assertRejects(
-            find,
-            DkvError,
-            "may be",
-            `${hours} at ${at}`,
-          );}
+        const place = `${name}: entry ${at}`;
+        if (lookup === "found") {
+          assertEquals(await find(), revisions[at], place);
+        }
+        if (lookup === "refused") {
+          await assertRejects(find, DkvError, "may be", place);
+        }
       }
-      await assertRejects(() => revisionAt(hours.length + 1), DkvError);
-      assertEquals(await revisionAt(1.5 + 60 * hours[0]!, true), 2);
+      await assertRejects(() => revisionAt(entries.length + 1), DkvError);
+      // The first entry is also found by the time that the clocks showed.
+      const stamped = 1.5 + 60 * entries[0]!.aheadHours;
+      assertEquals(await revisionAt(stamped, true), revisions[0]);
     }
   },
 );
@@ -390,8 +445,8 @@ Deno.test("backup/timeline: on a full disk, renewals of leases replace the oldes
   const renewals = leases.map((lease) =>
     ({ type: "keepAlive", lease }) as const
   );
-  /** Renews all leases many times, and returns the size of the timeline in KiB. */
-  const kibAfterRenewals = (isDiskFull: boolean) => {
+  /** Renews all leases many times, and returns the size of the timeline in bytes. */
+  const bytesAfterRenewals = (isDiskFull: boolean) => {
     for (let round = 0; round < 400; round++) {
       replica.apply(renewals);
       replica.rows.pruneTimeline({ revision: 0, timeMs: 0 }, { isDiskFull });
@@ -405,14 +460,17 @@ Deno.test("backup/timeline: on a full disk, renewals of leases replace the oldes
     ) {
       bytes += block.data.length;
     }
-    return bytes / 1024;
+    return bytes;
   };
-  const beforeKib = kibAfterRenewals(false);
-  const fullKib = kibAfterRenewals(true);
-  assertGreater(beforeKib, 300);
-  assertGreater(fullKib, beforeKib);
-  assertLess(fullKib, beforeKib + 260);
-  assertGreater(kibAfterRenewals(false), fullKib + 300);
+  const beforeBytes = bytesAfterRenewals(false);
+  const fullBytes = bytesAfterRenewals(true);
+  const afterBytes = bytesAfterRenewals(false);
+  // With room on the disk, the same renewals add more than a full disk allows.
+  assertGreater(beforeBytes, FULL_GROWTH_BYTES_MAX);
+  assertGreater(afterBytes - fullBytes, FULL_GROWTH_BYTES_MAX);
+  // On a full disk, the timeline uses its allowance, and no more.
+  assertGreater(fullBytes, beforeBytes);
+  assertLessOrEqual(fullBytes - beforeBytes, FULL_GROWTH_BYTES_MAX);
 });
 
 Deno.test("backup/scan: refuses every truncation, changed byte and lost frame, and a newer format", async () => {
