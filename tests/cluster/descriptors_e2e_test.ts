@@ -5,6 +5,7 @@ import { type AddressInfo, createServer, type Socket } from "node:net";
 import { assert, assertEquals, assertGreater, assertMatch } from "@std/assert";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import type { Client } from "../../mod.ts";
+import { assertNotLogged } from "../harness/absent_lines.ts";
 import {
   clusterTest,
   eventually,
@@ -102,7 +103,7 @@ clusterTest(
       node.exited.then(() => cluster.restart("node1")),
     ]);
     assertMatch(node.output, /node stops: .*open files/);
-    assert(!node.output.includes("disk space"), node.output);
+    assertNotLogged(node.lines, "disk space");
     assertEquals((await kv.get("a"))?.text(), "1");
   },
 );

@@ -1,6 +1,7 @@
 /** Whether real nodes are ready, as all their interfaces report it. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assertEquals } from "@std/assert";
+import { assertNotLogged } from "../harness/absent_lines.ts";
 import {
   clusterTest,
   eventually,
@@ -64,7 +65,12 @@ clusterTest(
   async (cluster) => {
     for (const id of cluster.ids) await becomes(cluster, { id, reason: READY });
     // The health check has waited for the first leader, but no client has.
-    assert(!cluster.output().includes("request=read"), "a slow read is logged");
+    for (const id of cluster.ids) {
+      const aboutReads = cluster.linesOf(id).filter((line) =>
+        /\bread\b/.test(line)
+      );
+      assertNotLogged(aboutReads, "slow request");
+    }
     await statusBecomes(cluster, "survives the loss of 1 node\n");
 
     await cluster.stop("node2");

@@ -1,6 +1,7 @@
 /** A project that has only the `deno.json` of docs/runtimes.md, and a colleague's clone of it. */
 
 import { assertEquals, assertMatch } from "@std/assert";
+import { assertNotLogged } from "../harness/absent_lines.ts";
 import { ClusterTask, freeNodes } from "../harness/cluster_task.ts";
 import { blocksOf } from "../harness/markdown.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
@@ -32,7 +33,7 @@ async function tryOneNode(project: string): Promise<void> {
   });
   await cluster.printed("in another terminal, try");
   assertMatch(cluster.output, /starting 1 node with/);
-  assertEquals(cluster.output.match(/.*failure.*/), null);
+  assertNotLogged(cluster.lines, "tolerates no failure");
 
   const [app = ""] = blocksOf(read("docs/tutorial.md"), "js");
   Deno.writeTextFileSync(

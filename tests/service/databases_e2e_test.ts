@@ -4,6 +4,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { existsSync } from "node:fs";
 import { shardOf } from "../../proto/formats/shard_key.ts";
 import { connect } from "../../client/client.ts";
+import { assertNotLogged } from "../harness/absent_lines.ts";
 import {
   clusterTest,
   eventually,
@@ -195,7 +196,7 @@ clusterTest(
     const linesWith = (text: string) =>
       lines.filter((one) => one.includes(text));
     assert(linesWith("installing a snapshot").length >= parts.length);
-    assertEquals(linesWith("already being sent"), []);
+    assertNotLogged(lines, "already being sent");
   },
 );
 

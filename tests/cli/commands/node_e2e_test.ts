@@ -6,6 +6,7 @@ import { assert, assertEquals, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../../base/host_port.ts";
 import { LISTENING } from "../../../base/log.ts";
 import { Subprocess } from "../../../cli/launch/launcher.ts";
+import { assertNotLogged } from "../../harness/absent_lines.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { freeAddresses } from "../../harness/ports.ts";
 import { freeNodes, portsClosed } from "../../harness/cluster_task.ts";
@@ -149,6 +150,6 @@ programTest(
     await using moved = start(`--id b --listen '[::1]:${b}'`);
     await write();
     // The name is the node's address, so its data directory hasn't moved.
-    assertEquals(moved.output.match(/was last used at/), null);
+    assertNotLogged(moved.lines, "was last used at");
   },
 );

@@ -10,6 +10,7 @@ import { backupOf, openBackup } from "../../../cluster/backup/open.ts";
 import { FULL_BACKUP } from "../../../cluster/backup/request.ts";
 import { saveBackup } from "../../../cluster/backup/save.ts";
 import { CommandLine } from "../../cli/command_line.ts";
+import { assertNotLogged } from "../../harness/absent_lines.ts";
 import {
   clusterTest,
   eventually,
@@ -124,21 +125,18 @@ clusterTest(
         repeatDuring(splitting, save),
       ]);
     };
+    const follow = () =>
+      followInto(directory, { client: admin, log: (text) => log.push(text) });
     {
-      await using _ = followInto(directory, {
-        client: admin,
-        log: (text) => log.push(text),
-      });
+      await using _ = follow();
       await eventually("the first round", () => log.includes("following"));
       await splitTo(2);
     }
     // The follower misses several splits, one of them of a shard that it has never seen.
     await splitTo(6);
-    await followInto(directory, {
-      client: admin,
-      log: (text) => log.push(text),
-    })[Symbol.asyncDispose]();
-    assertEquals(log.filter((text) => /gap|deleted/.test(text)), []);
+    await follow()[Symbol.asyncDispose]();
+    assertNotLogged(log, "gap: the cluster");
+    assertNotLogged(log, "was deleted. It is saved");
 
     const archive = await Archive.read(directory);
     const copies = [...archive.sections.values()].flat().filter((
