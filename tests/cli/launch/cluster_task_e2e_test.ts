@@ -2,6 +2,8 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { readConfig } from "../../../base/config.ts";
+import { LISTENING } from "../../../base/log.ts";
+import { assertNotLogged } from "../../harness/absent_lines.ts";
 import { eventually } from "../../harness/cluster.ts";
 import {
   ClusterTask,
@@ -24,6 +26,36 @@ function writeConfig(dir: TempDir, nodes: readonly object[]): string {
   const path = `${dir.path}/nodes.json`;
   Deno.writeTextFileSync(path, JSON.stringify({ cluster: "task", nodes }));
   return path;
+}
+
+/** Waits until the launcher announces a leader that is not among the `killed` nodes. */
+async function nextLeader(
+  task: ClusterTask,
+  killed: readonly string[],
+): Promise<{ id: string; pid: string }> {
+  const [, id = "", pid = ""] = await eventually(
+    "a leader",
+    () =>
+      task.output.matchAll(/(\w+) is the leader \(process (\d+)\)/g).find((
+        [, id],
+      ) => !killed.includes(id!)),
+  );
+  return { id, pid };
+}
+
+/** Kills the next leader, adds it to `killed`, and returns the launcher's line about its exit. */
+async function killLeader(
+  task: ClusterTask,
+  killed: string[],
+): Promise<string> {
+  await task.printed("all nodes are listening");
+  const { id, pid } = await nextLeader(task, killed);
+  killed.push(id);
+  await outcomeOf(["eval", `Deno.kill(${pid}, "SIGKILL")`]);
+  return await eventually(
+    `the exit of ${id}`,
+    () => task.lines.find((line) => line.includes(`${id} exited`)),
+  );
 }
 
 needs(
@@ -49,7 +81,10 @@ needs(
     task.terminate();
     assertEquals(await task.code(), 0, task.output);
     assertMatch(task.output, /cluster │ stopped\n$/);
-    assert(!/no connection|ECONN|\bE /.test(task.output), task.output);
+    assertNotLogged(task.lines, "lost the connection");
+    assertNotLogged(task.lines, "no connection");
+    // Errors of the system, and of grpc-js.
+    assert(!/ECONN|\bE /.test(task.output), task.output);
   },
 );
 
@@ -102,23 +137,32 @@ needs(
     const nodes = freeNodes();
     await using task = clusterTask(writeConfig(dir, nodes), `${dir.path}/data`);
     const killed: string[] = [];
-    const killLeader = async () => {
-      const leader = () =>
-        [...task.output.matchAll(/(\w+) is the leader \(process (\d+)\)/g)]
-          .find(([, id]) => !killed.includes(id!));
-      await eventually("a leader", () => leader() !== undefined);
-      const [, id = "", pid] = leader()!;
-      killed.push(id);
-      await outcomeOf(["eval", `Deno.kill(${pid}, "SIGKILL")`]);
-      await task.printed(`--id ${id} `);
-      return nodes.find((node) => node.id === id)!.address;
-    };
-    const port = Number((await killLeader()).split(":")[1]);
-    using _restarted = Deno.listen({ hostname: "127.0.0.1", port });
-    await killLeader();
-    assertEquals(task.output.match(/\d(?= of 3 nodes)/g), ["2", "2"]);
-    task.terminate();
-    await task.code();
+    const first = await killLeader(task, killed);
+    assertMatch(first, /2 of 3 nodes are running/);
+    // The launcher would not see the restarted node become the leader, so another node goes first.
+    await nextLeader(task, killed);
+    const [, command = ""] = first.match(/Restart it with: deno (.*)/) ?? [];
+    await using restarted = new ClusterTask(Deno.execPath(), {
+      args: command.split(" "),
+      cwd: ROOT,
+    });
+    await restarted.printed(LISTENING);
+    assertMatch(await killLeader(task, killed), /2 of 3 nodes are running/);
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
+  "cluster task: a node that nobody has restarted doesn't count as running",
+  async () => {
+    await using dir = await tempDir();
+    await using task = clusterTask(
+      writeConfig(dir, freeNodes()),
+      `${dir.path}/data`,
+    );
+    const killed: string[] = [];
+    await killLeader(task, killed);
+    assertMatch(await killLeader(task, killed), /1 of 3 nodes .* unavailable/);
   },
 );
 
