@@ -167,6 +167,8 @@ export class Operator {
       if (!replica.isUp || !group.states.differs(replica.member)) continue;
       if (replica.group!.stateCheck.verdict === "same") continue;
       if (group === main) return machine.replaceDirectory("its data differs");
+      // As docs/operations/damage.md says, the file stays while a majority needs its vote.
+      if (!group.hasMajority) continue;
       machine.crash(`its data of ${group.id} differs`);
       group.damaged.add(replica.member);
       directory.files.delete(group.id);
