@@ -31,6 +31,7 @@ const MAY_BLOCK: Readonly<Record<string, readonly string[]>> = {
     "disk/replica_storage: tryCommit",
     "disk/spare_segments: reserve",
     "disk/spare_segments: trim",
+    "disk/wal: completeFrozen",
     "disk_maintenance: #commit",
     "group/housekeeping: removeRows",
   ],
@@ -40,7 +41,6 @@ const MAY_BLOCK: Readonly<Record<string, readonly string[]>> = {
   ],
   "the worker for checkpoints has failed": [
     "disk/wal: checkpointIfDue",
-    "disk/wal: copyFrozen",
     "disk/wal: shrink",
   ],
   "an operator calls etcd's Defragment": [

@@ -4,6 +4,8 @@ import { backup, DatabaseSync } from "node:sqlite";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { cpSync, existsSync } from "node:fs";
 
+import { MIB } from "../../../base/limits.ts";
+import { DiskReserve } from "../../../cluster/disk/reserve.ts";
 import { PAGE_BYTES } from "../../../cluster/disk/schema.ts";
 import { metaOf, SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { AssertionError, DkvError } from "../../../base/errors.ts";
@@ -13,7 +15,8 @@ import { EMPTY_STATE, type VersionRow } from "../../../store/rows.ts";
 import { plain } from "../../harness/bytes.ts";
 import { breakDisks } from "../../harness/broken_disk.ts";
 import { eventually } from "../../harness/cluster.ts";
-import { directoryTest } from "../../harness/needs.ts";
+import { directoryTest, needs, tempDir } from "../../harness/needs.ts";
+import { mayMount, SmallDisks } from "../../harness/small_disks.ts";
 import { versionAt, walSynced } from "./sqlite_rows.ts";
 import { TestStorage } from "./storage.ts";
 import { committedImage } from "../../harness/image.ts";
@@ -508,6 +511,67 @@ directoryTest(
     });
     assertEquals([...new Set(lastIndexes)], [1, meta.index]);
   },
+);
+
+directoryTest(
+  "ReplicaStorage: an installation keeps a write-ahead log that another program still reads",
+  async (directory) => {
+    filled(`${directory}/leader.db`).close();
+    const meta = verifyCopy(`${directory}/leader.db`);
+    const follower = open(`${directory}/g.db`);
+    using reader = new DatabaseSync(follower.path);
+    reader.exec("BEGIN; SELECT * FROM state");
+    follower.rows.appendVersion(versionRow(1));
+    follower.commitBlocking();
+    const draft = draftAt(`${directory}/leader.db`, follower.path);
+    const installing = finished(follower.installSnapshot(draft, meta));
+    const { code } = await assertRejects(() => installing, DkvError);
+    assertEquals(code, "CONFIG_INVALID");
+    draft.discard();
+    follower.abandon();
+  },
+);
+
+needs(
+  ["read", "write", "mount"],
+  "ReplicaStorage: on a full disk, the old file is complete before an installation deletes its write-ahead log",
+  async () => {
+    await using dir = await tempDir();
+    using disks = new SmallDisks(dir.path, { ids: ["a"], bytes: 24 * MIB });
+    Deno.mkdirSync(disks.dataDir("a"));
+    const path = `${disks.dataDir("a")}/g.db`;
+    const source = `${disks.dataDir("a")}/leader.db`;
+    filled(source).close();
+    const meta = verifyCopy(source);
+    const reserve = new DiskReserve(`${path}.reserve`, 8 * MIB);
+    while (reserve.missingBytes > 0) reserve.refill();
+    const follower = new TestStorage({ path, bootstrap: BOOTSTRAP, reserve });
+    using cleanup = new DisposableStack();
+    cleanup.defer(() => follower.abandon());
+    for (let position = 1; position <= 20; position++) {
+      const value = crypto.getRandomValues(new Uint8Array(50_000));
+      follower.rows.appendVersion(versionAt(position, value));
+    }
+    follower.commitBlocking();
+    assert(follower.rows.file.wal.restBytes > MIB / 2);
+    const draft = draftAt(source, path);
+    cleanup.defer(() => draft.discard());
+    // The link keeps the old file as a crash just before the rename would leave it: without a log.
+    Deno.linkSync(path, `${path}.old`);
+    disks.addBallast("a", MIB / 2);
+
+    // Space comes free just after the copying of the log has used up the last of it.
+    const { size } = Deno.statSync(path);
+    await finished(follower.installSnapshot(draft, meta), () => {
+      if (Deno.statSync(path).size > size) disks.resize(48 * MIB);
+    });
+    assertEquals(follower.storeState.appliedIndex, meta.index);
+    Deno.copyFileSync(`${path}.old`, `${dir.path}/old.db`);
+    const old = new SqliteRows({ path: `${dir.path}/old.db` });
+    cleanup.defer(() => old.abandon());
+    assertEquals(old.scanVersions(0, 99).length, 20);
+  },
+  { ignore: !mayMount() },
 );
 
 directoryTest(
