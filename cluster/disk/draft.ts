@@ -20,6 +20,7 @@ import type { SqliteFile } from "./connection.ts";
 import { type DiskSteps, endOf, syncOf } from "./disk_steps.ts";
 import { fileBytes } from "./free_space.ts";
 import type { ObsoleteFiles } from "./obsolete_files.ts";
+import type { DiskReserve } from "./reserve.ts";
 import { openBriefly, type SqliteRows } from "./sqlite.ts";
 
 /** A draft in a real or simulated data directory. */
@@ -38,9 +39,10 @@ export interface Draft {
    * If the replica has an open file, that file must be frozen (`ReplicaStorage.freeze`). It stays
    * readable without a name, and must be closed in the step in which this work ends.
    *
+   * @param reserve Gives space for the last commit on a full disk. Default: none.
    * @throws {DkvError} DISK_FULL, DISK_FAILED
    */
-  adopt(id: GroupId): DiskSteps<SqliteFile>;
+  adopt(id: GroupId, reserve?: DiskReserve): DiskSteps<SqliteFile>;
   /** Closes and deletes the draft. Does nothing after `adopt`. */
   discard(): void;
 }
@@ -87,9 +89,9 @@ export class DraftFile implements Draft {
     });
   }
 
-  *adopt(id: GroupId): DiskSteps<SqliteFile> {
+  *adopt(id: GroupId, reserve?: DiskReserve): DiskSteps<SqliteFile> {
     const path = this.#directory.pathOf(id);
-    this.#commit();
+    this.#commit(reserve);
     // Closing copies the write-ahead log into the file. SQLite reports no failure of that, but then
     // keeps the log.
     this.rows.close();
@@ -107,9 +109,11 @@ export class DraftFile implements Draft {
     this.rows.abandon();
   }
 
-  #commit(): void {
-    this.rows.commits.commitBlocking(); // A draft has no syncs to block for.
-    if (this.rows.commits.isPostponed) throw this.#noSpace();
+  #commit(reserve?: DiskReserve): void {
+    const { commits } = this.rows;
+    do commits.commitBlocking(); // A draft has no syncs to block for.
+     while (commits.full && reserve?.release());
+    if (commits.isPostponed) throw this.#noSpace();
   }
 
   #noSpace(): DkvError {

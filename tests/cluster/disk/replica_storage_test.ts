@@ -574,6 +574,34 @@ needs(
   { ignore: !mayMount() },
 );
 
+needs(
+  ["read", "write", "mount"],
+  "ReplicaStorage: installs a snapshot that has taken the last space of the disk",
+  async () => {
+    await using dir = await tempDir();
+    using disks = new SmallDisks(dir.path, { ids: ["a"], bytes: 24 * MIB });
+    Deno.mkdirSync(disks.dataDir("a"));
+    const path = `${disks.dataDir("a")}/g.db`;
+    const source = `${disks.dataDir("a")}/leader.db`;
+    filled(source).close();
+    const meta = verifyCopy(source);
+    filled(path).close();
+    const reserve = new DiskReserve(`${path}.reserve`, 8 * MIB);
+    while (reserve.missingBytes > 0) reserve.refill();
+    const follower = new TestStorage({ path, bootstrap: BOOTSTRAP, reserve });
+    using cleanup = new DisposableStack();
+    cleanup.defer(() => follower.abandon());
+    const draft = draftAt(source, path);
+    cleanup.defer(() => draft.discard());
+    disks.addBallast("a", 0);
+
+    await finished(follower.installSnapshot(draft, meta));
+    assertEquals(follower.firstIndex, meta.index + 1);
+    follower.rows.verify();
+  },
+  { ignore: !mayMount() },
+);
+
 directoryTest(
   "ReplicaStorage: commitDurably waits for the end of an entry, and then for the commit's sync",
   async (directory) => {
