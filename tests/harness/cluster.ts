@@ -53,7 +53,7 @@ export interface TestClusterOptions {
    * restarted, but not killed or frozen.
    */
   readonly inProcess?: boolean;
-  /** Begin with the oldest cluster version, so that an upgrade is pending. */
+  /** Begin with the oldest cluster version, so that an upgrade is pending. Not with `checkout`. */
   readonly hasOldVersion?: boolean;
   /** Connect the nodes through proxies, one for each ordered pair. */
   readonly proxied?: boolean;
@@ -259,6 +259,11 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
 
   /** Starts a cluster and waits until all nodes are connected and have the same leader. */
   static async start(options: TestClusterOptions = {}): Promise<TestCluster> {
+    if (options.hasOldVersion && options.checkout) {
+      throw new TypeError(
+        "hasOldVersion runs a program of this checkout, so it can't be combined with checkout",
+      );
+    }
     if (options.program === undefined && !options.inProcess) {
       await (packages ??= fetchPackages());
     }
