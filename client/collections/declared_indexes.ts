@@ -112,11 +112,28 @@ export function declareIndexes(
   return known.get(requests, declarations);
 }
 
+/**
+ * Other databases write a sort as `{ score: "desc" }` or `{ score: -1 }`. The general checks of
+ * arguments would refuse those, too, but without showing what to write instead.
+ */
+function checkShape(name: string, options: IndexOptions): void {
+  const { fields = [] } = options ?? {};
+  const hasTexts = Array.isArray(fields) &&
+    fields.every((field) => typeof field === "string");
+  if (typeof options === "object" && hasTexts) return;
+  throw new TypeError(
+    `The index ${
+      describe(name)
+    } must be an object whose fields are an array of paths, such as { fields: ["-score", "at"] }. A minus sorts a field downwards`,
+  );
+}
+
 /** Checks the option `indexes` of a collection. @throws {TypeError} @internal */
 export function declarationsOf(indexes: object): Declaration[] {
   return Object.entries(indexes).map(
     ([name, options]: [string, IndexOptions]) => {
       checkArgument("The name of an index", { kind: "name", value: name });
+      checkShape(name, options);
       checkArgument(name, { kind: "object", value: options });
       checkOptions(options, {
         fields: "array",
@@ -131,13 +148,9 @@ export function declarationsOf(indexes: object): Declaration[] {
           `The index ${describe(name)} needs at least one field`,
         );
       }
-      const paths = fields.map((field) =>
-        typeof field === "string" ? pathOfField(parseField(field)) : field
-      );
+      const paths = fields.map((field) => pathOfField(parseField(field)));
       for (const field of [...paths, ...Object.keys(where ?? {})]) {
-        if (typeof field === "string" && !field.split(".").includes("")) {
-          continue;
-        }
+        if (!field.split(".").includes("")) continue;
         throw new TypeError(
           `A field of the index ${
             describe(name)
