@@ -86,10 +86,13 @@ const FLAGS = {
   from: valued(
     "VALUE",
     "query, del: the lowest value of the next field",
-    // An unset variable of a shell is empty, and would select every text.
-    (word, flag) => valueOf(nonEmpty(word, flag), flag),
+    boundOf,
   ),
   to: valued("VALUE", "query, del: the end of that range, exclusive", valueOf),
+  gt: valued("VALUE", "query, del: the next field is above VALUE", boundOf),
+  gte: valued("VALUE", "query, del: the same as --from", boundOf),
+  lt: valued("VALUE", "query, del: the same as --to", valueOf),
+  lte: valued("VALUE", "query, del: the next field is at most VALUE", boundOf),
   all: toggle("del: delete all records that are in the index"),
   reverse: toggle("query: reverse the index's order"),
   limit: number("query: stop after N results", { min: 1 }),
@@ -100,8 +103,11 @@ const FLAGS = {
   ...DATABASE_FLAGS,
 };
 
+const LOWER_BOUNDS = ["from", "gt", "gte"];
+const UPPER_BOUNDS = ["to", "lt", "lte"];
+const BOUNDS = [...LOWER_BOUNDS, ...UPPER_BOUNDS];
 /** The flags that select records. */
-const FILTER_FLAGS = ["equals", "any-of", "starts-with", "from", "to"];
+const FILTER_FLAGS = ["equals", "any-of", "starts-with", ...BOUNDS];
 
 type Cli = Invocation<typeof FLAGS>;
 type Action = (cli: Cli, name: string) => Promise<number | void>;
@@ -119,9 +125,10 @@ export const index = command({
   about: "find JSON values by their fields",
   details: [
     "An index sorts the JSON objects below a prefix by some of their fields, such as email or profile.city. The store updates it with every write. create waits until the index is built; if a unique index finds duplicates, it fails and names them. list prints each index with its state and its number of entries.",
-    "A field with a minus sorts downwards: --fields=-score,at puts the best score first, and among equal scores the earliest. --from and --to still name the lower and the higher value.",
+    "A field with a minus sorts downwards: --fields=-score,at puts the best score first, and among equal scores the earliest. Bounds still compare values, so --from names the lower one.",
+    "A range includes --from, and excludes --to. To exclude its lower bound, use --gt; to include its upper bound, use --lte. It takes one bound for each side.",
     "With --ignore-case, Amy and amy are the same value. --where deletedAt=null makes a partial index, which has only the records with that value; repeat it for more fields.",
-    `In query, --equals selects by the first fields, --any-of by the next field, and then --starts-with, or --from and --to, by one more field. The records are sorted by the fields that follow --equals and --any-of, and then by key. null also finds the records that lack the field. A VALUE is JSON, such as 25 or '"25"', or a date in UTC, such as 2026-12-25T10:15:00Z; any other word is a text. The exit code is 1 if there is nothing to print.`,
+    `In query, --equals selects by the first fields, --any-of by the next field, and then --starts-with, or a range, by one more field. The records are sorted by the fields that follow --equals and --any-of, and then by key. null also finds the records that lack the field. A VALUE is JSON, such as 25 or '"25"', or a date in UTC, such as 2026-12-25T10:15:00Z; any other word is a text. The exit code is 1 if there is nothing to print.`,
     "With --all-tenants, one index covers the prefix in every tenant, and list shows it as */member/. Query it within one tenant, with --prefix acme/member/. If create or drop is interrupted, repeat it.",
     "del deletes the records that query would print, in batches. If it is interrupted, repeat it to delete the rest.",
     "drop keeps the records. A program that declares the index creates it again at its next query or start, and a unique index also before its next put; until then, other writers can store duplicates. If several indexes have the same prefix and name, choose with --fields, --unique, --ignore-case and --where.",
@@ -131,6 +138,7 @@ export const index = command({
     "dkv index create place --prefix people/ --fields city,age",
     "dkv index list",
     "dkv index query place --prefix people/ --equals Oslo --from 18",
+    "dkv index query place --prefix people/ --equals Oslo --gt 17 --lte 31",
     "dkv index query place --prefix people/ --any-of Oslo --any-of null",
     "dkv index del place --prefix people/ --starts-with Os",
     "dkv index drop place --prefix people/",
@@ -184,17 +192,32 @@ function filterOf(cli: Cli): IndexFilter {
     ["all-tenants"],
     "requires list, create or drop: a query stays within one tenant",
   );
-  const { equals, from, to, "starts-with": startsWith } = cli.flags;
+  const { equals, "starts-with": startsWith } = cli.flags;
   if (startsWith !== undefined) {
-    cli.refuse(["from", "to"], "can't be combined with --starts-with");
+    cli.refuse(BOUNDS, "can't be combined with --starts-with");
   }
   const anyOf = cli.flags["any-of"].map((word) => valueOf(word, "--any-of"));
   return defined({
     equals: equals.map((word) => valueOf(word, "--equals")),
     anyOf: anyOf.length > 0 ? anyOf : undefined,
     startsWith,
-    range: defined({ start: from, end: to }),
+    range: rangeOf(cli),
   });
+}
+
+/** @throws {UsageError} for two bounds of one side. */
+function rangeOf(cli: Cli): IndexFilter["range"] {
+  for (const side of [LOWER_BOUNDS, UPPER_BOUNDS]) {
+    const [first, ...others] = side.filter((flag) => cli.given.has(flag));
+    cli.refuse(others, `can't be combined with --${first}`);
+  }
+  const { from, to, gt, gte, lt, lte } = cli.flags;
+  return defined({ start: from, end: to, gt, gte, lt, lte });
+}
+
+/** Refuses an empty word: an unset variable of a shell is empty, and would select texts. */
+function boundOf(word: string, flag: string): FieldValue {
+  return valueOf(nonEmpty(word, flag), flag);
 }
 
 /** @throws {UsageError} for a value that no index can have, such as an array. */
@@ -317,7 +340,7 @@ async function del(cli: Cli, name: string) {
   if (cli.flags.all) cli.refuse(FILTER_FLAGS, "can't be combined with --all");
   else if (!FILTER_FLAGS.some((flag) => cli.given.has(flag))) {
     throw new UsageError(
-      "index del deletes records, and takes --equals, --any-of, --starts-with, --from, --to or --all; index drop removes an index",
+      "index del deletes records, and takes --equals, --any-of, --starts-with, a bound such as --from, or --all; index drop removes an index",
     );
   }
   const definition = indexOf(cli, name);

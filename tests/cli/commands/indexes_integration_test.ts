@@ -40,6 +40,9 @@ async function createQueryAndDrop({ kv, dkv }: Setting): Promise<void> {
   const bound = JSON.stringify(born(2000));
   await finds(`place --equals Oslo --from ${bound}`, "p/bob\n");
   await finds(`place --equals Oslo --to ${bound}`, "p/ann\n");
+  const [ann, bob] = [1990, 2010].map((year) => born(year).$date);
+  await finds(`place --equals Oslo --gt ${ann} --lte ${bob}`, "p/bob\n");
+  await finds(`place --equals Oslo --gte ${ann} --lt ${bob}`, "p/ann\n");
   await dkv.prints(
     "index query place --prefix p/ --equals Oslo --count",
     "2\n",
@@ -131,6 +134,13 @@ async function queryAndDeletePartially({ kv, dkv }: Setting): Promise<void> {
       "",
       "--starts-with=",
       "--from=",
+      "--gt=",
+      "--gte=",
+      "--lte=",
+      "--from a --gt b",
+      "--lte b --to a",
+      "--starts-with a --lte b",
+      "--all --lte b",
       "--all --to b",
       "--all --limit 1",
       "--all --count",
