@@ -154,8 +154,8 @@ function summary(
 
 function totalsOf(status: ListedQueue): Record<string, string> {
   return {
-    Enqueued: formatCount(status.enqueuedTotal),
-    Completed: formatCount(status.completedTotal),
+    "Enqueued in total": formatCount(status.enqueuedTotal),
+    "Completed in total": formatCount(status.completedTotal),
     "Failed deliveries": formatCount(status.failedTotal),
   };
 }
