@@ -6,7 +6,7 @@
  */
 
 import { h, type VNode } from "preact";
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { counted } from "../../base/text.ts";
 import type { IndexFilter } from "../../client/operations/index_query.ts";
 import { LowLevel } from "../../client/low_level.ts";
@@ -55,7 +55,7 @@ const {
 } = tags;
 
 const HINT =
-  `Fill in the boxes from left to right. "Next field" means the first field of the index for which no earlier box has a value. Type 25 for a number, "25" for a text, and 2026-12-25T10:15:00Z for a date. Ordinary words need no quotes. null also finds the records that lack the field.`;
+  `Fill in the boxes from left to right. The boxes after "equals" apply to the first field of the index for which no earlier box has a value. Type 25 for a number, "25" for a text, and 2026-12-25T10:15:00Z for a date. Ordinary words need no quotes. null also finds the records that lack the field.`;
 
 const ORDERS: readonly Order[] = ["ascending", "descending"];
 
@@ -71,24 +71,37 @@ interface Words {
   readonly "any-of": readonly string[];
   readonly "starts-with": string | false;
   readonly from: string | false;
+  readonly gt: string | false;
   readonly to: string | false;
+  readonly lte: string | false;
 }
 
+/** The words of the query that the URL holds. */
 function wordsOf({ index, parameters }: QueryProps): Words {
-  const equals = index.fields.map((_, at) => textOf(parameters, `equals${at}`));
+  return wordsIn(index, (name) => textOf(parameters, name));
+}
+
+/** `boxText` returns the text in the box with this name. */
+function wordsIn(index: Index, boxText: (name: string) => string): Words {
+  const equals = index.fields.map((_, at) => boxText(`equals${at}`));
   return {
     equals: equals.slice(0, equals.findLastIndex(Boolean) + 1),
-    "any-of": textOf(parameters, "anyOf").split(/\r?\n/).filter(Boolean),
-    "starts-with": textOf(parameters, "startsWith") || false,
-    from: textOf(parameters, "from") || false,
-    to: textOf(parameters, "to") || false,
+    "any-of": boxText("anyOf").split(/\r?\n/).filter(Boolean),
+    "starts-with": boxText("startsWith") || false,
+    from: boxText("from") || false,
+    gt: boxText("gt") || false,
+    to: boxText("to") || false,
+    lte: boxText("lte") || false,
   };
 }
 
 /** The table and the deletion both use this filter, so that they select the same records. */
 function filterOf(props: QueryProps): IndexFilter {
-  const { equals, "any-of": anyOf, "starts-with": startsWith, from, to } =
-    wordsOf(props);
+  const words = wordsOf(props);
+  const { equals, "any-of": anyOf, "starts-with": startsWith } = words;
+  const { from, gt, to, lte } = words;
+  if (from && gt) throw new Error(`Fill in "at least" or "above", not both.`);
+  if (to && lte) throw new Error(`Fill in "at most" or "below", not both.`);
   const skipped = props.index.fields.map(pathOfField)[equals.indexOf("")];
   if (skipped !== undefined) {
     throw new Error(
@@ -101,13 +114,20 @@ function filterOf(props: QueryProps): IndexFilter {
     ...startsWith && { startsWith },
     range: {
       ...from && { start: typedValue(from) },
+      ...gt && { gt: typedValue(gt) },
       ...to && { end: typedValue(to) },
+      ...lte && { lte: typedValue(lte) },
     },
   };
 }
 
 function hasFilter(words: Words): boolean {
   return Object.values(words).flat().some(Boolean);
+}
+
+/** The number of fields that "equals" and "is one of" select by. */
+function selectingFields(words: Words): number {
+  return words.equals.length + Math.min(1, words["any-of"].length);
 }
 
 /**
@@ -117,9 +137,7 @@ function hasFilter(words: Words): boolean {
 function sortOf(
   props: QueryProps,
 ): { field: string | undefined; order: Order; reverse: boolean } {
-  const words = wordsOf(props);
-  const selecting = words.equals.length + Math.min(1, words["any-of"].length);
-  const field = props.index.fields[selecting];
+  const field = props.index.fields[selectingFields(wordsOf(props))];
   const inIndex = field === undefined ? "ascending" : orderOf(field);
   const order = ORDERS.find((order) => order === props.parameters["order"]) ??
     inIndex;
@@ -198,7 +216,18 @@ export function QueryCard(props: QueryProps): VNode {
   );
 }
 
-function QueryForm({ index, parameters }: QueryProps): VNode {
+function QueryForm(props: QueryProps): VNode {
+  const { index, parameters } = props;
+  // The labels name the field to which a box applies, which depends on the boxes before it.
+  const [typed, setTyped] = useState(wordsOf(props));
+  useLayoutEffect(() => setTyped(wordsOf(props)), [parameters]);
+  const onInput = ({ currentTarget }: Event) => {
+    const boxes = new FormData(currentTarget as HTMLFormElement);
+    setTyped(wordsIn(index, (name) => String(boxes.get(name))));
+  };
+  const paths = index.fields.map(pathOfField);
+  const listed = paths[typed.equals.length] ?? "Next field";
+  const ranged = paths[selectingFields(typed)] ?? "Next field";
   const shared = (name: string) => (
     { name, defaultValue: textOf(parameters, name), spellcheck: false }
   );
@@ -213,14 +242,16 @@ function QueryForm({ index, parameters }: QueryProps): VNode {
     return option(state, value || "as in the index");
   });
   return form(
-    { class: "bar fields query", ...useUrlForm(parameters) },
-    index.fields.map(pathOfField).map((path, at) =>
+    { class: "bar fields query", onInput, ...useUrlForm(parameters) },
+    paths.map((path, at) =>
       field(`${path} equals`, input(shared(`equals${at}`)))
     ),
-    field("Next field is one of", textarea({ ...shared("anyOf"), ...lines })),
-    field("Next field starts with", input(shared("startsWith"))),
-    field("Next field from", input(shared("from"))),
-    field("Up to, exclusive", input(shared("to"))),
+    field(`${listed} is one of`, textarea({ ...shared("anyOf"), ...lines })),
+    field(`${ranged} starts with`, input(shared("startsWith"))),
+    field(`${ranged} at least`, input(shared("from"))),
+    field(`${ranged} above`, input(shared("gt"))),
+    field(`${ranged} at most`, input(shared("lte"))),
+    field(`${ranged} below`, input(shared("to"))),
     labeled("Order", select({ name: "order" }, orders)),
     button({ class: "primary" }, "Find"),
   );

@@ -463,8 +463,17 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.press("Next page");
     await tab.see("staff/129");
     await tab.fill("team equals", "ops");
-    await tab.fill("Next field from", "9");
-    await tab.fill("Up to", "11");
+    await tab.fill("badge above", "8");
+    await tab.fill("badge at most", "10");
+    await tab.press("Find");
+    await tab.see("--equals ops --gt 8 --lte 10");
+    await tab.see("The query finds 2 records.");
+    await tab.fill("badge at least", "9");
+    await tab.fill("badge below", "11");
+    await tab.press("Find");
+    await tab.see("not both");
+    await tab.fill("badge above", "");
+    await tab.fill("badge at most", "");
     await tab.press("Find");
     // The error of the failed index has this key, too, but not as a link.
     await tab.page.getByRole("link", { name: "staff/110" }).waitFor();
