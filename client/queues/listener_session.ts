@@ -7,7 +7,7 @@
  * @module
  */
 
-import { hasCode } from "../../base/errors.ts";
+import { hasCode, unreachable } from "../../base/errors.ts";
 import { isPromise } from "../../base/realms.ts";
 import { after, clearTimeout, delay, performance } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
@@ -16,7 +16,7 @@ import { randomLeaseId } from "../keys/lease_calls.ts";
 import type { Requests } from "../keys/requests.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { DeliveryAges, TOLERANCE_MS } from "./delivery_ages.ts";
-import { GiveUpError, RetryAfterError } from "./handler_errors.ts";
+import { RetryAfterError } from "./handler_errors.ts";
 import {
   type DeliveryName,
   HandlerRun,
@@ -25,22 +25,16 @@ import {
   type StoreWaits,
 } from "./handler_run.ts";
 import { runIsolated } from "./isolation.ts";
+import { fateOf } from "./job_fate.ts";
 import { JobCounts, type JobState } from "./job_state.ts";
 import { type Finish, Finishes } from "./listener_finishes.ts";
 import type { ListenerLease } from "./listener_lease.ts";
 import type { ListenerRoute, MessageSource } from "./listener_route.ts";
 import { failuresOf, QueueMessage } from "../operations/queue_message.ts";
 import { StartsByTenant } from "./recent_starts.ts";
-import {
-  type FailureKind,
-  failureKindOf,
-  RefusedMessages,
-  TIMEOUTS_MAX,
-} from "./refused_messages.ts";
+import { type FailureKind, RefusedMessages } from "./refused_messages.ts";
 import type { RunningHandlers } from "./running_handlers.ts";
 
-/** The pause before a message runs again that has gone back to the store after a refusal. */
-const REFUSAL_PAUSE_MS = 2000;
 /** How long a handler stays free for the message that replaces a tenant's late message. */
 const REPLACEMENT_MS_MAX = 250;
 
@@ -434,7 +428,7 @@ export class ListenerSession {
     else {
       const error = run.timeout ??
         (thrown ? thrown.error : "The handler's signal was aborted");
-      void this.#fail(held, { run, finish, error });
+      this.#fail(held, { run, finish, error });
     }
   }
 
@@ -468,39 +462,60 @@ export class ListenerSession {
       : "early";
   }
 
-  /** Decides what follows a run that has thrown `error`, or has been interrupted. */
-  async #fail(
+  /** Carries out the fate of a job whose run has thrown `error`, or has been interrupted. */
+  #fail(
     held: Held,
     { run, finish, error }: { run: HandlerRun; finish: Finish; error: unknown },
-  ): Promise<void> {
-    const kind = kindOfEnd(run, error);
-    const failure = { ...finish, errors: failuresOf(error) };
+  ): void {
     const { attempt, crashes } = held.message;
-    // Only the store can give another place in a rate limit. And only the store knows whether a
-    // message that keeps its key has succeeded, because it counts as running either way. A tenant's
-    // suspect would keep all other tenants of its shard away from this listener.
-    const goesBack = held.rateLimit !== null ||
-      run.keepsKey && run.mayHaveCompleted ||
-      this.route.isShared && crashes !== undefined;
-    const isExcused = goesBack && kind === "timeout"
-      ? attempt <= TIMEOUTS_MAX
-      : this.#refusedOf(held).mayWait(held, kind);
-    if (isExcused && this.closed.signal.aborted) {
-      this.#end(held, null);
-    } else if (isExcused && goesBack) {
-      this.#end(held, { ...failure, retryAfterMs: REFUSAL_PAUSE_MS });
-    } else if (isExcused) {
-      held.state = "refused";
-      const isHeld = !run.mayHaveCompleted || await this.#holds(held);
-      const { session } = held;
-      const waits = isHeld && !session.closed.signal.aborted &&
-        session.#refusedOf(held).add(held, kind);
-      if (!waits) session.#end(held, null);
-    } else if (error instanceof RetryAfterError) {
-      this.#end(held, { ...failure, retryAfterMs: error.delayMs });
-    } else if (error instanceof GiveUpError) {
-      this.#end(held, { ...failure, giveUp: true });
-    } else this.#end(held, failure);
+    const fate = fateOf({
+      error,
+      run,
+      attempt,
+      timeouts: this.#refused.get(held.tenant)?.timeoutsOf(held) ?? 0,
+      hasRateLimit: held.rateLimit !== null,
+      isTenantsSuspect: this.route.isShared && crashes !== undefined,
+      isSessionOpen: !this.closed.signal.aborted,
+    });
+    const failure = { ...finish, errors: failuresOf(error) };
+    switch (fate.type) {
+      case "fail":
+        return this.#end(held, failure);
+      case "giveUp":
+        return this.#end(held, { ...failure, giveUp: true });
+      case "retryAfter":
+        return this.#end(held, { ...failure, retryAfterMs: fate.delayMs });
+      case "wait":
+        held.state = "refused";
+        return this.#keepForRetry(held, fate.kind);
+      case "askThenWait":
+        held.state = "refused";
+        return void this.#keepIfRunning(held, fate.kind);
+      case "drop":
+        return this.#end(held, null);
+      default:
+        unreachable(fate);
+    }
+  }
+
+  /** Lets a refused job wait for its next run. A closed session drops the job instead. */
+  #keepForRetry(held: Held, kind: FailureKind): void {
+    const isKept = !this.closed.signal.aborted &&
+      this.#refusedOf(held).add(held, kind);
+    if (!isKept) this.#end(held, null);
+  }
+
+  /**
+   * Like `#keepForRetry`, but first asks the store whether the message still runs. Otherwise, a
+   * completed job could run again:
+   *
+   * 1. The handler commits a transaction that completes its message.
+   * 2. The store applies the transaction, but the response is lost.
+   * 3. The commit throws, and so the handler fails.
+   */
+  async #keepIfRunning(held: Held, kind: FailureKind): Promise<void> {
+    if (await this.#holds(held)) held.session.#keepForRetry(held, kind);
+    else held.session.#end(held, null);
   }
 
   #refusedOf({ source: { tenant } }: Held): RefusedMessages<Held> {
@@ -552,14 +567,4 @@ export class ListenerSession {
     }
     return false;
   }
-}
-
-/** Whose fault it is that a run hasn't succeeded. Only a fault always uses up a retry. */
-function kindOfEnd(run: HandlerRun, error: unknown): FailureKind {
-  if (run.timeout !== null) return "fault";
-  // What a handler does after the listener has aborted its signal says nothing about the job.
-  if (run.isInterrupted) return "refusal";
-  const isVerdict = error instanceof GiveUpError ||
-    error instanceof RetryAfterError;
-  return isVerdict ? "fault" : failureKindOf(error);
 }

@@ -15,16 +15,13 @@ import { clearTimeout, setTimeout, type Timer } from "../../base/timer.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { MirrorTooLargeError } from "../recipes/mirror.ts";
 
-/**
- * How many timeouts of one delivery are treated like refusals. A timeout may come from an outage,
- * but also from a handler that is always too slow, and whose message would otherwise wait forever.
- */
-export const TIMEOUTS_MAX = 3;
-
 /** The search for a refusal looks at this many errors at most, because causes can form a cycle. */
 const ERRORS_MAX = 10_000;
 
-/** Why a handler has failed. */
+/**
+ * Why a handler has failed: the store has refused one of its calls, such a call has timed out, or
+ * the job itself is at fault.
+ */
 export type FailureKind = "refusal" | "timeout" | "fault";
 
 /**
@@ -98,16 +95,15 @@ export class RefusedMessages<Message> {
     return this.#timeouts.size === 0;
   }
 
-  /** True if a message should wait after this failure; false if the failure uses up a retry. */
-  mayWait(message: Message, kind: FailureKind): boolean {
-    if (kind !== "timeout") return kind === "refusal";
-    return (this.#timeouts.get(message) ?? 0) < TIMEOUTS_MAX;
+  /** How often a message has waited here because a call of its handler had timed out. */
+  timeoutsOf(message: Message): number {
+    return this.#timeouts.get(message) ?? 0;
   }
 
   /** Lets a message wait. Returns false if this was closed, so that the message is not kept. */
   add(message: Message, kind: FailureKind): boolean {
     if (this.#isClosed) return false;
-    const timeouts = this.#timeouts.get(message) ?? 0;
+    const timeouts = this.timeoutsOf(message);
     this.#timeouts.set(message, timeouts + Number(kind === "timeout"));
     this.#waiting.push(message);
     this.#pause();

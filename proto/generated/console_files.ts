@@ -157,6 +157,7 @@ import client_queues_handler_errors_ts from "../../client/queues/handler_errors.
 import client_queues_handler_pool_ts from "../../client/queues/handler_pool.ts" with { type: "text" };
 import client_queues_handler_run_ts from "../../client/queues/handler_run.ts" with { type: "text" };
 import client_queues_isolation_ts from "../../client/queues/isolation.ts" with { type: "text" };
+import client_queues_job_fate_ts from "../../client/queues/job_fate.ts" with { type: "text" };
 import client_queues_job_state_ts from "../../client/queues/job_state.ts" with { type: "text" };
 import client_queues_listener_finishes_ts from "../../client/queues/listener_finishes.ts" with { type: "text" };
 import client_queues_listener_lease_ts from "../../client/queues/listener_lease.ts" with { type: "text" };
@@ -431,6 +432,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/queues/handler_pool.ts": client_queues_handler_pool_ts,
   "client/queues/handler_run.ts": client_queues_handler_run_ts,
   "client/queues/isolation.ts": client_queues_isolation_ts,
+  "client/queues/job_fate.ts": client_queues_job_fate_ts,
   "client/queues/job_state.ts": client_queues_job_state_ts,
   "client/queues/listener_finishes.ts": client_queues_listener_finishes_ts,
   "client/queues/listener_lease.ts": client_queues_listener_lease_ts,

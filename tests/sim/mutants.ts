@@ -1675,7 +1675,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: "refusal-uses-retry",
     test: "tests/client/queues/queue_refusal_e2e_test.ts",
     what: "a job that the store refuses becomes a dead letter",
-    file: "client/queues/refused_messages.ts",
+    file: "client/queues/job_fate.ts",
     find: 'if (kind !== "timeout") return kind === "refusal";',
     replace: 'if (kind !== "timeout") return false;',
   },
