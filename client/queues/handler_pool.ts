@@ -55,7 +55,7 @@ export class HandlerPool {
   /** Call when a handler has ended, and call {@linkcode dispatch} next. */
   release(held: Held): void {
     this.#runs--;
-    if (held.hasHandler) held.state = "ended";
+    if (held.hasHandler) held.moveTo("ended");
   }
 
   /** Stops the timers, which would keep the program alive. */
@@ -85,7 +85,7 @@ export class HandlerPool {
     options: { nowMs: number; waits?: StoreWaits },
   ): void {
     this.#runs++;
-    held.state = "running";
+    held.moveTo("running");
     void held.session.handle(held, options);
   }
 }

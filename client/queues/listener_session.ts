@@ -94,20 +94,8 @@ export class Held {
     return this.#session;
   }
 
-  set session(session: ListenerSession) {
-    this.#session.counts.add(this, -1);
-    this.#session = session;
-    session.counts.add(this, 1);
-  }
-
   get state(): JobState {
     return this.#state;
-  }
-
-  set state(state: JobState) {
-    this.#session.counts.add(this, -1);
-    this.#state = state;
-    this.#session.counts.add(this, 1);
   }
 
   /** True while the pool waits for the end of the job's handler. */
@@ -122,6 +110,20 @@ export class Held {
   /** Why another listener may have the message by now; null if none can. */
   get doubt(): unknown {
     return this.session.doubt;
+  }
+
+  /** Changes the job's state, and with it the counts by which the pool starts handlers. */
+  moveTo(state: JobState): void {
+    this.#session.counts.add(this, -1);
+    this.#state = state;
+    this.#session.counts.add(this, 1);
+  }
+
+  /** Makes the job count for another session, after a split. */
+  transferTo(session: ListenerSession): void {
+    this.#session.counts.add(this, -1);
+    this.#session = session;
+    session.counts.add(this, 1);
   }
 }
 
@@ -241,7 +243,7 @@ export class ListenerSession {
     const unstarted = new Set(this.#takeUnstarted());
     for (const [delivery, held] of this.#held) {
       const half = halves.find(({ route }) => route.covers(held.source.queue))!;
-      held.session = half;
+      held.transferTo(half);
       half.#held.set(delivery, held);
       if (unstarted.has(held)) {
         (held.state === "refused" ? half.retries : half.waiting).push(held);
@@ -306,7 +308,7 @@ export class ListenerSession {
   dropUnstarted(): void {
     for (const held of this.#takeUnstarted()) {
       this.#held.delete(held.message.delivery);
-      held.state = "ended";
+      held.moveTo("ended");
     }
   }
 
@@ -486,10 +488,10 @@ export class ListenerSession {
       case "retryAfter":
         return this.#end(held, { ...failure, retryAfterMs: fate.delayMs });
       case "wait":
-        held.state = "refused";
+        held.moveTo("refused");
         return this.#keepForRetry(held, fate.kind);
       case "askThenWait":
-        held.state = "refused";
+        held.moveTo("refused");
         return void this.#keepIfRunning(held, fate.kind);
       case "drop":
         return this.#end(held, null);
@@ -531,7 +533,7 @@ export class ListenerSession {
   /** Ends the work on a message. `finish` is null if the store needn't be told anything. */
   #end(held: Held, finish: Finish | null): void {
     const refused = this.#refused.get(held.source.tenant);
-    if (!held.hasHandler) held.state = "ended";
+    if (!held.hasHandler) held.moveTo("ended");
     refused?.end(held);
     if (refused?.isEmpty) this.#refused.delete(held.source.tenant);
     held.finish = finish;

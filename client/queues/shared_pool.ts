@@ -292,7 +292,7 @@ export class SharedPool extends HandlerPool {
     if (openCalls === 0) this.#calling.delete(held);
     else this.#calling.set(held, 0);
     const wasStalled = held.state === "stalled";
-    if (wasStalled) held.state = "running";
+    if (wasStalled) held.moveTo("running");
     if (wasStalled || held.session.hasWaiting) this.#settleSoon();
   }
 
@@ -306,7 +306,7 @@ export class SharedPool extends HandlerPool {
     for (const [held, ticks] of this.#calling) {
       this.#calling.set(held, ticks + 1);
       if (ticks < SILENCE_TICKS || held.state === "stalled") continue;
-      held.state = "stalled";
+      held.moveTo("stalled");
       this.#shareOf(held.session).probe();
     }
     this.dispatch();
