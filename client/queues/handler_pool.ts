@@ -67,19 +67,23 @@ export class HandlerPool {
   protected startJobs(): void {
     for (const session of this.sessions) {
       while (this.totals.running < this.concurrency && session.hasWaiting) {
-        // Closing the session gives the suspect back to the store (`isolation.ts`).
+        // Another suspect runs in this process, and a crash would count against both. Closing the
+        // session gives this suspect back to the store (`isolation.ts`).
         if (isolation.reserved && session.isNextBlamable) {
-          return session.closed.abort();
+          return session.close();
         }
         const nowMs = performance.now();
-        if (
-          !session.lease?.allowsStart(nowMs) || !claimTurn(nowMs, this.dispatch)
-        ) return;
+        // The lease may have expired, so that another listener has the message. The next renewal
+        // causes another dispatch.
+        if (!session.lease?.allowsStart(nowMs)) return;
+        // Handlers have blocked the event loop for long enough. `claimTurn` dispatches again later.
+        if (!claimTurn(nowMs, this.dispatch)) return;
         this.start(session.waiting.shift()!, { nowMs });
       }
     }
   }
 
+  /** Gives a job a credit, and runs its handler. The run ends with {@linkcode release}. */
   protected start(
     held: Held,
     options: { nowMs: number; waits?: StoreWaits },

@@ -46,10 +46,10 @@ export function reservedMsOf(crashes: number): number {
  * Reserves the process for a suspect against which `crashes` count, and calls `run`. Call it only
  * while `isolation.reserved` is null.
  */
-export async function runIsolated(
+export async function runIsolated<Result>(
   crashes: number,
-  run: () => Promise<void>,
-): Promise<void> {
+  run: () => Promise<Result>,
+): Promise<Result> {
   const { promise, resolve } = Promise.withResolvers<void>();
   isolation.reserved = promise;
   const release = () => {
@@ -59,7 +59,7 @@ export async function runIsolated(
   const timer = after(reservedMsOf(crashes), release);
   try {
     if (isolation.listeners > 1) await delay(HAND_BACK_MS);
-    await run();
+    return await run();
   } finally {
     clearTimeout(timer);
     release();

@@ -127,8 +127,34 @@ export class Held {
   }
 }
 
-/** Whether a handler may be called now. Otherwise, its message goes back to the store. */
+/**
+ * A session passes through these states in this order, and never goes back:
+ *
+ * - `open`: it takes messages, and their handlers may start.
+ * - `closing`: no handler starts. The running handlers go on, and the store learns how they end.
+ * - `lost`: its lease is lost or given up, so other listeners may have its messages. It reports
+ *   nothing more to the store.
+ */
+export type SessionState = "open" | "closing" | "lost";
+
+/**
+ * Whether a handler may be called now. Unless it is on time, its message goes back to the store.
+ *
+ * - `early`: the start would exceed the queue's rate limit.
+ * - `late`: the delivery is too old for that limit, or the session may start no handler any more.
+ */
 type Timing = "early" | "on time" | "late";
+
+/** How the attempt to run a handler has ended. */
+type RunEnd =
+  /** The handler wasn't called. */
+  | { readonly type: "unstarted" }
+  | { readonly type: "returned" }
+  /** The handler has thrown, or one of its commits, or the check of the message's schema. */
+  | { readonly type: "threw"; readonly error: unknown };
+
+const UNSTARTED: RunEnd = { type: "unstarted" };
+const RETURNED: RunEnd = { type: "returned" };
 
 export class ListenerSession {
   readonly route: ListenerRoute;
@@ -138,15 +164,15 @@ export class ListenerSession {
   turn = 0;
   /** Null until the node has created the lease. */
   lease: ListenerLease | null = null;
-  /** Aborted when the session takes no more messages. Its running handlers may still finish. */
-  readonly closed: AbortController = new AbortController();
   /** The held messages whose handler hasn't started, such as the prefetched messages. */
   readonly waiting: Held[] = [];
   /** In a listener for all tenants: the refused messages whose pause is over. */
   readonly retries: Held[] = [];
   readonly #requests: Requests;
   readonly #options: SessionOptions;
-  /** Aborted when the lease is lost or given up, so that other listeners get the held messages. */
+  /** Aborted when the session is no longer `open`. */
+  readonly #closed = new AbortController();
+  /** Aborted when the session is `lost`. */
   readonly #lost = new AbortController();
   /** The messages that have arrived and aren't finished, by their `delivery`. */
   readonly #held = new Map<number, Held>();
@@ -187,13 +213,20 @@ export class ListenerSession {
     });
   }
 
-  get isLost(): boolean {
-    return this.#lost.signal.aborted;
+  get state(): SessionState {
+    if (!this.#closed.signal.aborted) return "open";
+    return this.#lost.signal.aborted ? "lost" : "closing";
+  }
+
+  /** Aborted when the session is no longer `open`. */
+  get closed(): AbortSignal {
+    return this.#closed.signal;
   }
 
   /** Why other listeners may have the messages of this session; null if they can't. */
   get doubt(): unknown {
-    return this.isLost ? this.#lost.signal.reason : this.lease?.doubt ?? null;
+    if (this.state === "lost") return this.#lost.signal.reason;
+    return this.lease?.doubt ?? null;
   }
 
   get isEmpty(): boolean {
@@ -212,7 +245,7 @@ export class ListenerSession {
 
   /** True if a message of `waiting` may start. */
   get hasWaiting(): boolean {
-    return this.waiting.length > 0 && !this.closed.signal.aborted;
+    return this.waiting.length > 0 && this.state === "open";
   }
 
   /** True if a crash would count against the next message while it waits (`isolation.ts`). */
@@ -296,9 +329,14 @@ export class ListenerSession {
     for (const { run } of this.#held.values()) run?.interrupt(reason);
   }
 
+  /** Takes no more messages, and starts no more handlers. Running handlers may still finish. */
+  close(): void {
+    this.#closed.abort();
+  }
+
   /** Gives up all messages, and stops renewing the lease. */
   lose(reason: unknown): void {
-    this.closed.abort();
+    this.close();
     this.#lost.abort(reason);
     this.lease?.close();
     this.interrupt(reason);
@@ -347,33 +385,36 @@ export class ListenerSession {
     const value = new Uint8Array(delivered.value);
     const message = new QueueMessage(delivered, { value, tenant });
     const { tracing } = this.#requests.connections;
-    let isUnstarted = false;
-    const start = async () => {
+    const start = async (): Promise<RunEnd> => {
       if (crashes !== undefined && this.route.isShared) {
-        isUnstarted = !await this.#reportStart(name);
-        if (isUnstarted) return;
+        if (!await this.#reportStart(name)) return UNSTARTED;
       }
       const prepared = prepare(message);
-      const job = isPromise(prepared) ? await prepared : prepared;
+      const handler = isPromise(prepared) ? await prepared : prepared;
       const timing = held.session.#admit(held, nowMs - held.arrivedMs);
-      isUnstarted = timing !== "on time";
-      if (!isUnstarted) await run.execute(job);
       // Without a pause, the message would go back and forth at the rate of commits.
       if (timing === "early") await delay(TOLERANCE_MS);
+      if (timing !== "on time") return UNSTARTED;
+      await run.execute(handler);
+      return RETURNED;
     };
+    // Only a suspect has `crashes`.
     const execute = crashes === undefined
       ? start
       : () => runIsolated(crashes, start);
-    let thrown: { error: unknown } | null = null;
+    let end: RunEnd;
     held.run = run;
     try {
-      await (tracing?.process({ ...delivered, queue }, execute) ?? execute());
+      end = await (tracing?.process({ ...delivered, queue }, execute) ??
+        execute());
     } catch (error) {
-      thrown = { error };
+      end = { type: "threw", error };
       if (!(error instanceof RetryAfterError)) onHandlerError(error, message);
     }
-    held.session.#conclude(held, { run, thrown, isUnstarted, waitedMs });
-    if (isUnstarted && this.route.isShared) await held.session.#keepTurn();
+    held.session.#conclude(held, { run, end, waitedMs });
+    if (end.type === "unstarted" && this.route.isShared) {
+      await held.session.#keepTurn();
+    }
     onHandlerEnd(held);
   }
 
@@ -400,7 +441,7 @@ export class ListenerSession {
    */
   async #keepTurn(): Promise<void> {
     this.turn = 0;
-    if (this.hasWaiting || this.closed.signal.aborted) return;
+    if (this.hasWaiting || this.state !== "open") return;
     await new Promise<void>((resolve) => {
       const wake = () => {
         clearTimeout(timer);
@@ -412,28 +453,33 @@ export class ListenerSession {
     });
   }
 
-  /** Decides what follows a run. `thrown` is null if the run hasn't thrown. */
+  /** Decides what follows a run. */
   #conclude(
     held: Held,
-    { run, thrown, isUnstarted, waitedMs }: {
+    { run, end, waitedMs }: {
       run: HandlerRun;
-      thrown: { error: unknown } | null;
-      isUnstarted: boolean;
+      end: RunEnd;
       waitedMs: number | undefined;
     },
   ): void {
+    if (this.state === "lost") return this.#end(held, null);
     const finish = this.#finishOf(held, waitedMs);
-    if (this.isLost) this.#end(held, null);
-    else if (run.hasCompleted) this.#end(held, run.keepsKey ? finish : null);
-    else if (isUnstarted) this.#end(held, { ...finish, isUnstarted });
-    else if (thrown === null && !run.isInterrupted) this.#end(held, finish);
-    else {
-      const error = run.timeout ??
-        (thrown ? thrown.error : "The handler's signal was aborted");
-      this.#fail(held, { run, finish, error });
+    // A commit of the handler has completed the message. The store needs a finish only to learn
+    // that the message's ordering key is free now.
+    if (run.hasCompleted) return this.#end(held, run.keepsKey ? finish : null);
+    if (end.type === "unstarted") {
+      return this.#end(held, { ...finish, isUnstarted: true });
     }
+    // An interrupted handler may have returned without doing its work.
+    if (end.type === "returned" && !run.isInterrupted) {
+      return this.#end(held, finish);
+    }
+    const error = run.timeout ??
+      (end.type === "threw" ? end.error : "The handler's signal was aborted");
+    this.#fail(held, { run, finish, error });
   }
 
+  /** The finish that completes a message. Other finishes add fields to it. */
   #finishOf(
     { source: { queue }, message: { id, delivery } }: Held,
     waitedMs?: number,
@@ -451,7 +497,7 @@ export class ListenerSession {
 
   /** The last check before a handler is called. Nothing may be awaited between the two. */
   #admit({ message, source, rateLimit }: Held, waitedMs: number): Timing {
-    if (this.closed.signal.aborted || this.doubt !== null) return "late";
+    if (this.state !== "open" || this.doubt !== null) return "late";
     if (rateLimit === null) return "on time";
     const nowMs = performance.now();
     const tenant = source.tenant ?? "";
@@ -477,7 +523,7 @@ export class ListenerSession {
       timeouts: this.#refused.get(held.tenant)?.timeoutsOf(held) ?? 0,
       hasRateLimit: held.rateLimit !== null,
       isTenantsSuspect: this.route.isShared && crashes !== undefined,
-      isSessionOpen: !this.closed.signal.aborted,
+      isSessionOpen: this.state === "open",
     });
     const failure = { ...finish, errors: failuresOf(error) };
     switch (fate.type) {
@@ -502,7 +548,7 @@ export class ListenerSession {
 
   /** Lets a refused job wait for its next run. A closed session drops the job instead. */
   #keepForRetry(held: Held, kind: FailureKind): void {
-    const isKept = !this.closed.signal.aborted &&
+    const isKept = this.state === "open" &&
       this.#refusedOf(held).add(held, kind);
     if (!isKept) this.#end(held, null);
   }
@@ -544,7 +590,7 @@ export class ListenerSession {
   #forget({ delivery }: Pick<api.QueueMessage, "delivery">): void {
     const held = this.#held.get(delivery);
     if (held === undefined) return;
-    if (this.closed.signal.aborted && !held.finish?.isUnstarted) {
+    if (this.state !== "open" && !held.finish?.isUnstarted) {
       this.#stoppedDeliveries.push(delivery);
     }
     this.#held.delete(delivery);
@@ -556,7 +602,7 @@ export class ListenerSession {
     const { message: { id, delivery }, source: { queue } } = held;
     const { onClusterError } = this.#options;
     const owner = this.#requests.ownerOf(queue);
-    for (let attempts = 1; !held.session.isLost; attempts++) {
+    for (let attempts = 1; held.session.state !== "lost"; attempts++) {
       const { signal } = held.session.#lost;
       try {
         const { message } = await owner

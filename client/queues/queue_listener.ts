@@ -240,7 +240,7 @@ export class QueueListener implements AsyncDisposable {
   #beginStop(): void {
     this.#stopping.abort();
     for (const session of this.#pool.sessions) {
-      session.closed.abort();
+      session.close();
       session.lease?.stopOutlastingOutages();
     }
     this.#state.notify();
@@ -285,7 +285,7 @@ export class QueueListener implements AsyncDisposable {
     const { signal } = this.#stopping;
     for (let session = first;; session = this.#newSession(session.route)) {
       const routes = await this.#listen(session);
-      if (routes && !session.closed.signal.aborted) {
+      if (routes && session.state === "open") {
         const halves = this.#divide(session, routes);
         return void await Promise.all(halves.map((half) => this.#serve(half)));
       }
@@ -323,7 +323,7 @@ export class QueueListener implements AsyncDisposable {
 
   /** Keeps a stream open until the session is closed, or returns the routes after a split. */
   async #listen(session: ListenerSession): Promise<ListenerRoute[] | void> {
-    const { route, closed: { signal } } = session;
+    const { route, closed: signal } = session;
     for (let attempts = 1; !signal.aborted; attempts++) {
       try {
         return await route.streams.retry(
@@ -449,7 +449,7 @@ export class QueueListener implements AsyncDisposable {
       });
     // Without this call, the dropped messages would wait for the handlers of all sessions.
     if (!session.isEmpty || !this.#pool.isIdle) stop(false).catch(() => {});
-    await this.#state.until(() => session.isEmpty || session.isLost);
+    await this.#state.until(() => session.isEmpty || session.state === "lost");
     // A listener that stops gives up a lease in doubt, which may yet protect its handlers' keys.
     if (this.#stopping.signal.aborted) await this.#handlersEnded();
     // The listener first tells the queue that it leaves. If it only revoked its lease, the store

@@ -133,7 +133,7 @@ export class ShardShare implements Share {
   }
 
   async #send(): Promise<void> {
-    const { route, leaseId: lease, closed: { signal } } = this.#session;
+    const { route, leaseId: lease, closed: signal } = this.#session;
     let attempts = 0;
     while (this.#confirmed !== this.capacity && !signal.aborted) {
       const { capacity } = this;

@@ -164,7 +164,7 @@ export class SharedPool extends HandlerPool {
   }
 
   #mayStart(session: ListenerSession, nowMs: number): boolean {
-    return !session.closed.signal.aborted && !this.#shareOf(session).isSilent &&
+    return session.state === "open" && !this.#shareOf(session).isSilent &&
       session.lease?.allowsStart(nowMs) === true;
   }
 
@@ -241,9 +241,7 @@ export class SharedPool extends HandlerPool {
 
   #divide(): void {
     const nowMs = performance.now();
-    const open = [...this.sessions].filter(({ closed }) =>
-      !closed.signal.aborted
-    );
+    const open = [...this.sessions].filter(({ state }) => state === "open");
     const shares = open.map((session) => {
       const share = this.#shareOf(session);
       const { hasPrefetch } = this.#options;
