@@ -27,7 +27,7 @@ export class HandlerPool {
   readonly totals = new JobCounts();
   protected readonly concurrency: number;
   /** The number of running handlers, with or without a credit. */
-  #runs = 0;
+  #runCount = 0;
 
   constructor(concurrency: number) {
     this.concurrency = concurrency;
@@ -37,11 +37,11 @@ export class HandlerPool {
    * A handler that was left behind doesn't count: if it hangs, it would block the pool for ever.
    */
   get isIdle(): boolean {
-    return this.#runs === 0;
+    return this.#runCount === 0;
   }
 
   /** True if the handlers of sessions that have ended take all credits. */
-  get isClogged(): boolean {
+  get areCreditsWithEndedSessions(): boolean {
     let count = this.totals.running;
     for (const { counts } of this.sessions) count -= counts.running;
     return count >= this.concurrency;
@@ -54,7 +54,7 @@ export class HandlerPool {
 
   /** Call when a handler has ended, and call {@linkcode dispatch} next. */
   release(held: Held): void {
-    this.#runs--;
+    this.#runCount--;
     if (held.hasHandler) held.moveTo("ended");
   }
 
@@ -88,7 +88,7 @@ export class HandlerPool {
     held: Held,
     options: { nowMs: number; waits?: StoreWaits },
   ): void {
-    this.#runs++;
+    this.#runCount++;
     held.moveTo("running");
     void held.session.handle(held, options);
   }

@@ -39,14 +39,16 @@ import type { RunningHandlers } from "./running_handlers.ts";
 const REPLACEMENT_MS_MAX = 250;
 
 /** The program's handler, bound to one message. */
-type Job = (context: RunContext) => unknown;
+type BoundHandler = (context: RunContext) => unknown;
 
 export interface SessionOptions {
   readonly route: ListenerRoute;
   /** Null if the queue has no schema for results. */
   readonly encodeResult: ResultEncoder | null;
   /** Checks a message against the queue's schema. The run begins only after this check. */
-  readonly prepare: (message: QueueMessage) => Job | Promise<Job>;
+  readonly prepare: (
+    message: QueueMessage,
+  ) => BoundHandler | Promise<BoundHandler>;
   readonly running: RunningHandlers;
   /** The counts of all sessions of the listener. */
   readonly totals: JobCounts;
@@ -562,8 +564,9 @@ export class ListenerSession {
    * 3. The commit throws, and so the handler fails.
    */
   async #keepIfRunning(held: Held, kind: FailureKind): Promise<void> {
-    if (await this.#holds(held)) held.session.#keepForRetry(held, kind);
-    else held.session.#end(held, null);
+    if (await this.#isStillRunning(held)) {
+      held.session.#keepForRetry(held, kind);
+    } else held.session.#end(held, null);
   }
 
   #refusedOf({ source: { tenant } }: Held): RefusedMessages<Held> {
@@ -598,7 +601,7 @@ export class ListenerSession {
   }
 
   /** Asks the store whether a delivery is still running. False once the session is lost. */
-  async #holds(held: Held): Promise<boolean> {
+  async #isStillRunning(held: Held): Promise<boolean> {
     const { message: { id, delivery }, source: { queue } } = held;
     const { onClusterError } = this.#options;
     const owner = this.#requests.ownerOf(queue);

@@ -296,7 +296,9 @@ export class QueueListener implements AsyncDisposable {
       if (reserved) {
         await new Deadline({ signal }).wait(reserved).catch(() => {});
       }
-      await this.#state.until(() => !this.#pool.isClogged || signal.aborted);
+      await this.#state.until(() =>
+        !this.#pool.areCreditsWithEndedSessions || signal.aborted
+      );
       if (signal.aborted) return;
     }
   }
