@@ -1,6 +1,11 @@
 /**
- * Decides when the handlers of a listener start: a handler needs a free credit of `concurrency`,
- * and a lease that is certain. `shared_pool.ts` adds the rules of a listener for all tenants.
+ * Decides when the handlers of a listener start. The listener's sessions hold the messages that
+ * wait (`listener_session.ts`). A handler starts if one of the `concurrency` credits is free, and
+ * the lease of its session is certain not to have expired. The job keeps that credit while its
+ * state is `running` (`job_state.ts`).
+ *
+ * This class serves a listener of one queue, which has one session at a time. `shared_pool.ts`
+ * extends it for a listener for all tenants, which has a session for each shard.
  *
  * @module
  */
@@ -13,8 +18,9 @@ import { JobCounts } from "./job_state.ts";
 import type { Held, ListenerSession } from "./listener_session.ts";
 import { claimTurn } from "./turn_budget.ts";
 
-/** The pool's part in one call of `Listen`. */
+/** The pool's part in one call of `Listen`: the stream on which a session gets its messages. */
 export interface PoolStream {
+  /** How many messages the shard may hand out. Only a listener for all tenants sets it. */
   readonly capacity?: api.Capacity;
   /** Call with each response, after the session has taken its messages. */
   receive(response: api.ListenResponse): void;
@@ -23,10 +29,10 @@ export interface PoolStream {
 export class HandlerPool {
   /** The sessions that haven't ended. */
   readonly sessions = new Set<ListenerSession>();
-  /** Also counts the jobs of sessions that have ended. */
+  /** The jobs of all sessions. A handler can outlast its session, and then still counts here. */
   readonly totals = new JobCounts();
   protected readonly concurrency: number;
-  /** The number of running handlers, with or without a credit. */
+  /** The number of runs in progress. Unlike `totals.running`, it includes the stalled jobs. */
   #runCount = 0;
 
   constructor(concurrency: number) {
@@ -34,13 +40,18 @@ export class HandlerPool {
   }
 
   /**
-   * A handler that was left behind doesn't count: if it hangs, it would block the pool for ever.
+   * True if no run is in progress. A handler may still be executing: if it ignores its aborted
+   * signal for longer than the grace period, its run ends without it (`handler_run.ts`). Otherwise,
+   * a handler that hangs would keep the listener from stopping for ever.
    */
   get isIdle(): boolean {
     return this.#runCount === 0;
   }
 
-  /** True if the handlers of sessions that have ended take all credits. */
+  /**
+   * True if the handlers of sessions that have ended take all credits. The listener then waits with
+   * its next session, which would take messages from other listeners without starting them.
+   */
   get areCreditsWithEndedSessions(): boolean {
     let count = this.totals.running;
     for (const { counts } of this.sessions) count -= counts.running;
@@ -52,13 +63,14 @@ export class HandlerPool {
     return { receive: this.dispatch };
   }
 
-  /** Call when a handler has ended, and call {@linkcode dispatch} next. */
+  /** Frees the credit of a job whose run has ended. Call {@linkcode dispatch} next. */
   release(held: Held): void {
     this.#runCount--;
+    // A refused job has no credit already, and stays refused until its next run.
     if (held.hasHandler) held.moveTo("ended");
   }
 
-  /** Stops the timers, which would keep the program alive. */
+  /** Stops the timers of a subclass, which would keep the program alive. */
   close(): void {}
 
   /** Starts handlers for the waiting messages, as far as `concurrency` and the leases allow. */

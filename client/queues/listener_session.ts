@@ -1,8 +1,18 @@
 /**
  * The messages that a queue's listener holds under one lease, from their arrival until the store
- * knows how they have ended. A listener begins a new session after it has lost its lease, or has
- * given back a suspect (`isolation.ts`). A listener of all tenants has a session for each shard,
- * and when a shard splits, the sessions of its halves take over the messages in every stage.
+ * knows how they have ended. A message takes this way:
+ *
+ * 1. It arrives on a stream (`receiver`), and becomes a {@linkcode Held} in the list `waiting`.
+ * 2. The pool takes it from there when a credit is free (`handler_pool.ts`), and calls `handle`,
+ *    which runs the program's handler.
+ * 3. The session sends the store a "finish", which completes the message, fails it, or gives it
+ *    back. After a failure, the job may instead wait here, and return to step 2 (`job_fate.ts`).
+ * 4. When the store has the finish, the session forgets the message.
+ *
+ * A listener begins a new session after it has lost its lease, or has given back a suspect
+ * (`isolation.ts`). A listener for all tenants, whose routes are "shared", has a session for each
+ * shard. When a shard splits, the sessions of its halves take over the messages at every step. So
+ * after an `await`, the code uses `held.session` instead of `this`.
  *
  * @module
  */
@@ -65,7 +75,7 @@ export interface SessionOptions {
   readonly onClusterError: (error: unknown) => void;
 }
 
-/** A message that the store has handed to a listener. */
+/** A job: a message that the store has handed to a listener, and what has become of it there. */
 export class Held {
   readonly message: api.QueueMessage;
   readonly source: MessageSource;
@@ -162,7 +172,10 @@ export class ListenerSession {
   readonly route: ListenerRoute;
   readonly leaseId: bigint;
   readonly counts: JobCounts;
-  /** Among equally busy sessions, the lowest turn gets the next handler (`shared_pool.ts`). */
+  /**
+   * The pool's count of starts when it last started a job of this session. Among equally busy
+   * sessions, the lowest turn gets the next credit (`shared_pool.ts`).
+   */
   turn = 0;
   /** Null until the node has created the lease. */
   lease: ListenerLease | null = null;
@@ -250,13 +263,20 @@ export class ListenerSession {
     return this.waiting.length > 0 && this.state === "open";
   }
 
-  /** True if a crash would count against the next message while it waits (`isolation.ts`). */
+  /**
+   * True if the next message is a suspect, and the store would blame it for a crash even before its
+   * handler starts. On a shared route, the store blames a suspect only after `#reportStart`.
+   */
   get isNextBlamable(): boolean {
     return !this.route.isShared &&
       this.waiting[0]?.message.crashes !== undefined;
   }
 
-  /** After {@linkcode dropUnstarted}: the unfinished deliveries whose attempts count. */
+  /**
+   * The deliveries whose handlers have started, and whose finishes the store may lack. When the
+   * listener leaves, the store counts an attempt only for these. Call {@linkcode dropUnstarted}
+   * first.
+   */
   get startedDeliveries(): number[] {
     return [...this.#held.keys(), ...this.#stoppedDeliveries];
   }
@@ -283,7 +303,7 @@ export class ListenerSession {
       if (unstarted.has(held)) {
         (held.state === "refused" ? half.retries : half.waiting).push(held);
       }
-      // If this session's own attempt gets through too, the store refuses the later finish.
+      // This session may have sent the finish already. If both arrive, the store refuses the later.
       if (held.finish !== null) half.#finishes.add(held.finish);
     }
     this.#held.clear();
@@ -294,8 +314,13 @@ export class ListenerSession {
   /**
    * Call before a stream opens. Returns the function that takes the responses of that stream.
    *
-   * A new stream repeats the messages that the session already holds. They are noted now, because a
-   * handler may finish a message before its repetition arrives, and must not run again.
+   * A new stream repeats the messages that the session already holds. The function skips each
+   * message that was held when the stream opened. If it looked only at the messages that are held
+   * when the repetition arrives, a job could run twice:
+   *
+   * 1. The stream breaks while a handler runs. The store repeats its message on the new stream.
+   * 2. The handler ends, the store gets the finish, and the session forgets the message.
+   * 3. The repetition arrives, and looks like a new message.
    */
   receiver(): (response: api.ListenResponse) => void {
     const known = new Set(this.#held.keys());
@@ -316,7 +341,10 @@ export class ListenerSession {
     };
   }
 
-  /** Returns a message to the store, as if it had never been delivered. Take it from `waiting`. */
+  /**
+   * Returns a message to the store, as if it had never been delivered. The caller must have removed
+   * it from `waiting`.
+   */
   giveBack(held: Held): void {
     this.#end(held, { ...this.#finishOf(held), isUnstarted: true });
   }
@@ -352,6 +380,7 @@ export class ListenerSession {
     }
   }
 
+  /** Removes the jobs that wait for their first run or for another run, and returns them. */
   #takeUnstarted(): Held[] {
     const refused = [...this.#refused.values()].flatMap((messages) =>
       messages.close()
@@ -359,7 +388,7 @@ export class ListenerSession {
     return [...this.waiting.splice(0), ...this.retries.splice(0), ...refused];
   }
 
-  /** Runs the handler for a message from `waiting` or `retries`. Only for the pool. */
+  /** Runs the handler for a job that the pool has taken from `waiting` or `retries` at `nowMs`. */
   async handle(
     held: Held,
     { nowMs, waits }: { nowMs: number; waits?: StoreWaits },
@@ -438,8 +467,13 @@ export class ListenerSession {
   }
 
   /**
-   * After a message has gone back unstarted, waits briefly for the next message of this shard. If
-   * another shard got the handler, that message would be too late for its rate limit too, for ever.
+   * After a message has gone back unstarted, keeps its credit for a moment, until the next message
+   * of this shard arrives. Otherwise, a tenant with a rate limit could starve:
+   *
+   * 1. The tenant's message waits while a job of another shard has the only credit.
+   * 2. That job ends. The message is too old for its rate limit by now, and goes back to the store.
+   * 3. The next job of the other shard takes the credit.
+   * 4. The store delivers the message again, and it waits as in step 1.
    */
   async #keepTurn(): Promise<void> {
     this.turn = 0;
@@ -497,7 +531,10 @@ export class ListenerSession {
     };
   }
 
-  /** The last check before a handler is called. Nothing may be awaited between the two. */
+  /**
+   * The last check before a handler is called. A start that is on time counts against the rate
+   * limit from now on, so call the handler without an `await` in between.
+   */
   #admit({ message, source, rateLimit }: Held, waitedMs: number): Timing {
     if (this.state !== "open" || this.doubt !== null) return "late";
     if (rateLimit === null) return "on time";
@@ -569,6 +606,7 @@ export class ListenerSession {
     } else held.session.#end(held, null);
   }
 
+  /** The refused jobs of this job's tenant. Creates the list if the tenant has none. */
   #refusedOf({ source: { tenant } }: Held): RefusedMessages<Held> {
     const refused = this.#refused.get(tenant) ??
       new RefusedMessages<Held>((held) => {
@@ -582,6 +620,7 @@ export class ListenerSession {
   /** Ends the work on a message. `finish` is null if the store needn't be told anything. */
   #end(held: Held, finish: Finish | null): void {
     const refused = this.#refused.get(held.source.tenant);
+    // A job with a handler keeps its credit until the pool releases it.
     if (!held.hasHandler) held.moveTo("ended");
     refused?.end(held);
     if (refused?.isEmpty) this.#refused.delete(held.source.tenant);
@@ -590,6 +629,7 @@ export class ListenerSession {
     else this.#finishes.add(finish);
   }
 
+  /** Lets go of a message, once there is nothing more to tell the store about it. */
   #forget({ delivery }: Pick<api.QueueMessage, "delivery">): void {
     const held = this.#held.get(delivery);
     if (held === undefined) return;
