@@ -84,7 +84,8 @@ export interface StepOptions<T> extends ReadOptions {
 }
 
 /** By default, a list has all entries of its range, with their values, in key order. */
-export interface ListCallOptions extends ReadOptions, Partial<Scan> {
+export interface ListCallOptions
+  extends ReadOptions, Partial<Omit<Scan, "type">> {
   readonly range: Range;
 }
 

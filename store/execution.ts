@@ -324,7 +324,7 @@ export class Execution {
    * keys will be deleted: each deleted key lets the read reach one more entry.
    */
   #afterChanges(selection: ReturnedEntries): ReturnedEntries {
-    const isRange = "countOnly" in selection;
+    const isRange = selection.type === "range";
     const isUnaffected = isRange &&
       (selection.countOnly || selection.revision !== 0);
     if (this.#announced === null || isUnaffected) return selection;
@@ -463,7 +463,7 @@ export class Execution {
     if (refusal !== null) return refusal;
     for (const selection of this.#selections) {
       if (this.keys.stepBudget.meter(WORK.lookup)) yield;
-      const isRange = "countOnly" in selection;
+      const isRange = selection.type === "range";
       const error = isRange ? this.#checkRevision(selection.revision) : null;
       if (error !== null) return error;
       if (this.#deferReads) continue;
@@ -522,6 +522,7 @@ export class Execution {
     }
     const counted = isPast ? yield* this.#countAt(range, revision) : 0;
     const bytes = countOnly ? 0 : yield* this.#scanBytes({
+      type: "scan",
       range,
       limit: limit === 0 || needsAll(operation) ? 0 : limit + 1,
       keysOnly: keysOnly && !needsValues(operation),
@@ -564,7 +565,7 @@ export class Execution {
   /** The reads need no size limit: `checkAnnounced` has already checked that their entries fit. */
   #read(selection: ReturnedEntries): MaybeSteps<Selected> {
     if (this.#deferReads) return this.#readAtOnce(selection);
-    if ("countOnly" in selection) return this.#readRange(selection);
+    if (selection.type === "range") return this.#readRange(selection);
     return isOneKey(selection.range)
       ? this.#readAtOnce(selection)
       : this.#readPages(selection);
@@ -636,7 +637,7 @@ export class Execution {
    * including the changes that its transaction has made so far, unless it names a revision.
    */
   #queryOf(selection: ReturnedEntries): RangeQuery {
-    const operation = "countOnly" in selection
+    const operation = selection.type === "range"
       ? selection
       : readOf(selection.range, {
         limit: selection.limit,

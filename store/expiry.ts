@@ -38,6 +38,7 @@ import {
   type Access,
   accessesOf,
   type Footprint,
+  namedRevisionOf,
   queryOfAccess,
 } from "./footprint.ts";
 import type { Keys } from "./keys.ts";
@@ -359,8 +360,7 @@ function rangesUsedBy(access: Access): Range[] {
       return [access.range];
     case "return": {
       const { selection } = access;
-      const isPast = "revision" in selection && selection.revision !== 0;
-      return isPast ? [] : [selection.range];
+      return namedRevisionOf(selection) === 0 ? [selection.range] : [];
     }
     default:
       return [];

@@ -152,6 +152,7 @@ export interface StoreAccess {
 
 /** A plain read of a range's entries in key order, without etcd's filters, sorting and count. */
 export interface Scan {
+  readonly type: "scan";
   readonly range: Range;
   /** The maximum number of entries; 0 for no limit. */
   readonly limit: number;
@@ -167,7 +168,12 @@ export type ReturnedEntries = Scan | RangeOperation;
 
 /** A scan that reads all entries of a range, with their values. */
 export function scanOf(range: Range): Scan {
-  return { range, limit: 0, keysOnly: false, reverse: false };
+  return { type: "scan", range, limit: 0, keysOnly: false, reverse: false };
+}
+
+/** The revision that a read names; 0 for the newest. Only a `range` operation can name one. */
+export function namedRevisionOf(selection: ReturnedEntries): number {
+  return selection.type === "range" ? selection.revision : 0;
 }
 
 export function all(...parts: Footprint[]): Footprint {

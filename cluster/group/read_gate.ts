@@ -23,6 +23,7 @@ import type { Caller } from "../../store/caller.ts";
 import {
   accessesOf,
   type Footprint,
+  namedRevisionOf,
   rangeOfAccess,
 } from "../../store/footprint.ts";
 import { expiryOf } from "../../store/key_index/deadline_order.ts";
@@ -447,8 +448,8 @@ function oldestRevisionIn(footprint: Footprint): number {
   if (footprint.type === "read") return 0;
   let oldest = 0;
   for (const access of accessesOf(footprint)) {
-    if (access.type !== "return" || !("revision" in access.selection)) continue;
-    const { revision } = access.selection;
+    if (access.type !== "return") continue;
+    const revision = namedRevisionOf(access.selection);
     if (revision > 0) oldest = Math.min(oldest || revision, revision);
   }
   return oldest;

@@ -13,7 +13,13 @@ export const LIST: OperationDefinition<ListRequest> = defineRead({
     refuseReadOptions(request);
     checkCount("limit", request.limit);
   },
-  select: (request) => request,
+  select: ({ range, limit, keysOnly, reverse }) => ({
+    type: "scan",
+    range,
+    limit,
+    keysOnly,
+    reverse,
+  }),
   respond: ({ revision, entries, more }) => ({
     type: "list",
     revision,

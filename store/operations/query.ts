@@ -37,7 +37,7 @@ export const QUERY: OperationDefinition<QueryRequest> = {
     const { range } = recordsAccess(query.index);
     return {
       type: "return",
-      selection: { range, limit, reverse, keysOnly },
+      selection: { type: "scan", range, limit, reverse, keysOnly },
       query,
     };
   },

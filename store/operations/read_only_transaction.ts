@@ -98,7 +98,7 @@ class SnapshotQuery implements Query {
   }
 
   *select(selection: ReturnedEntries): Steps<Selected> {
-    if ("countOnly" in selection) return yield* this.#range(selection);
+    if (selection.type === "range") return yield* this.#range(selection);
     const entries: Entry[] = [];
     const more = yield* this.#scan(selection, (page) => {
       this.#spend(sumBytes(page));
