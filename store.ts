@@ -72,7 +72,12 @@ import {
   restoringError,
 } from "./store/restore.ts";
 import { refusalOfLongKey } from "./store/key_limit.ts";
-import { type ErrorResult, type Result, resultBytes } from "./store/result.ts";
+import {
+  type ErrorResult,
+  isErrorResult,
+  type Result,
+  resultBytes,
+} from "./store/result.ts";
 import type { Rows, StoreState } from "./store/rows.ts";
 import type { IndexReader } from "./store/indexes/index_reader.ts";
 import type { IndexWork } from "./store/indexes/lifecycle.ts";
@@ -292,7 +297,7 @@ export class Store {
   ): MaybeSteps<ErrorResult | null> {
     const { users, database, isApplying = false } = options;
     const privileges = users.privilegesOf(caller);
-    if ("type" in privileges) return privileges;
+    if (isErrorResult(privileges)) return privileges;
     const check = refusalOf(footprint, {
       privileges: privileges.in(database),
       leases: this.#parts.leases,

@@ -75,7 +75,7 @@ import { refusalError } from "../cluster/group/forwarded_proposals.ts";
 import type { WriteWaiter } from "../cluster/group/proposals.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
 import type { Store } from "../store.ts";
-import { expectResult, type Result } from "../store/result.ts";
+import { expectResult, isErrorResult, type Result } from "../store/result.ts";
 import type { UserDirectory } from "../store/users.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 import {
@@ -283,7 +283,7 @@ export class AdminService {
       return null;
     }
     const privileges = this.#group.store.users.privilegesOf(caller);
-    return "type" in privileges ? null : privileges;
+    return isErrorResult(privileges) ? null : privileges;
   }
 
   /**

@@ -19,7 +19,12 @@ import { usesData } from "../store/authorization.ts";
 import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
 import { restoringError, SUPERSEDED } from "../store/restore.ts";
 import { rangeOf } from "../store/range.ts";
-import { type ErrorResult, errorResult, type Result } from "../store/result.ts";
+import {
+  type ErrorResult,
+  errorResult,
+  isErrorResult,
+  type Result,
+} from "../store/result.ts";
 import { refusalOfOperators } from "../store/indexes/bound_operators.ts";
 import { quoteKey } from "../store/indexes/entries.ts";
 import type { Store } from "../store.ts";
@@ -182,7 +187,7 @@ export class Admission implements ReadAdmission {
     const { users, database } = this.#options;
     if (write.type !== "revoke" || users === null) return write;
     const privileges = users.privilegesOf(caller);
-    if ("type" in privileges) {
+    if (isErrorResult(privileges)) {
       throw new DkvError(privileges.code, privileges.message);
     }
     const { writable } = privileges.in(database);

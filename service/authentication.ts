@@ -46,6 +46,7 @@ import { type Login, LoginQueue } from "./login_queue.ts";
 import { lruMap } from "../base/lru.ts";
 import type { PasswordHasher } from "./passwords.ts";
 import type { DatabaseAccess } from "../proto/generated/entry.ts";
+import { isErrorResult } from "../store/result.ts";
 
 /** How a client identifies itself: with a token, or with a certificate. */
 export interface Credentials extends Subject {
@@ -197,7 +198,7 @@ export class Authentication {
     const users = this.#options.users();
     if (caller.credential > users.revision) return;
     const privileges = users.privilegesOf(caller);
-    if ("type" in privileges) {
+    if (isErrorResult(privileges)) {
       throw new DkvError(privileges.code, privileges.message);
     }
   }
@@ -207,7 +208,8 @@ export class Authentication {
     const caller = this.validCallerOf(credentials);
     if (caller === null) return false;
     const privileges = this.#options.users().privilegesOf(caller);
-    return !("type" in privileges) && privileges.mayUse(name.split("#", 1)[0]!);
+    return !isErrorResult(privileges) &&
+      privileges.mayUse(name.split("#", 1)[0]!);
   }
 
   /**

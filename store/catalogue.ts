@@ -69,7 +69,12 @@ import {
   withoutSplitError,
 } from "./catalogue_splits.ts";
 import { isName } from "../base/limits.ts";
-import { type ErrorResult, errorResult, type Result } from "./result.ts";
+import {
+  type ErrorResult,
+  errorResult,
+  isErrorResult,
+  type Result,
+} from "./result.ts";
 import type { CatalogueRow, Rows, StoreState } from "./rows.ts";
 import type { Digest } from "./digest.ts";
 import type { StoreLimits } from "./limits.ts";
@@ -382,7 +387,7 @@ export class Catalogue {
    */
   #beginSplit({ name, cut }: SplitShard): Result {
     const found = this.#sharded(name);
-    if ("type" in found) return found;
+    if (isErrorResult(found)) return found;
     if (hasCut(found, cut)) return DONE;
     const database = withoutSplitError(found);
     const parent = groupToCut(database, cut);
@@ -418,7 +423,7 @@ export class Catalogue {
     const before = this.#databases.get(step.database);
     if (before === undefined) return unknownDatabase(step.database);
     const after = afterSplitStep(before, step, this.#store.state.timeMs);
-    if ("type" in after) return after;
+    if (isErrorResult(after)) return after;
     if (after === before) return DONE;
     if (step.step === "commit") {
       const { split, parent } = after.splitting!;
@@ -437,7 +442,7 @@ export class Catalogue {
 
   #setShardsMax({ name, shardsMax }: SetShardsMax): Result {
     const database = this.#sharded(name);
-    if ("type" in database) return database;
+    if (isErrorResult(database)) return database;
     if (shardsMax < 0) return invalid("A number of shards can't be negative");
     const excess = this.#checkShardCount(name, shardsMax);
     if (excess !== null) return excess;
@@ -530,7 +535,7 @@ export class Catalogue {
    */
   #place(change: PlaceGroup): Result {
     const group = this.#unchanged(change);
-    if ("type" in group) return group;
+    if (isErrorResult(group)) return group;
     if (isInSplit(this.#databases.get(group.database)!, group.id)) {
       return refused(`Group ${group.id} can't move during its split`);
     }
@@ -580,7 +585,7 @@ export class Catalogue {
    */
   #settle(change: SettleGroup): Result {
     const group = this.#unchanged(change);
-    if ("type" in group) return group;
+    if (isErrorResult(group)) return group;
     const { members } = change;
     const isComplete = members.length === group.replicas.length &&
       group.replicas.every(({ id }) => members.includes(id));

@@ -111,6 +111,11 @@ export function errorResult(code: ErrorCode, message: string): ErrorResult {
   return { type: "error", code, message };
 }
 
+/** Tells an error from the value that a function returns when it succeeds. */
+export function isErrorResult(value: object): value is ErrorResult {
+  return (value as Partial<ErrorResult>).type === "error";
+}
+
 /**
  * The bytes that size limits count for each operation's result in a transaction, besides its
  * entries.

@@ -22,7 +22,7 @@ import type { Mvcc } from "../mvcc.ts";
 import type { StepBudget } from "../step_budget.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
-import type { ErrorResult } from "../result.ts";
+import { type ErrorResult, isErrorResult } from "../result.ts";
 import { endOfGap } from "../tenant_gap.ts";
 import { readValues } from "../values.ts";
 import { type Definitions, hasEntries } from "./definitions.ts";
@@ -124,7 +124,7 @@ export function* buildStep(
       cursor = key;
       break;
     }
-    if ("code" in accepted) {
+    if (isErrorResult(accepted)) {
       refusals.push(accepted);
       continue;
     }

@@ -41,7 +41,7 @@ import { reserveDelete } from "../delete_cost.ts";
 import type { Access } from "../footprint.ts";
 import type { StoreParts } from "../parts.ts";
 import { type Key, rangeOf } from "../range.ts";
-import { type ErrorResult, errorResult } from "../result.ts";
+import { type ErrorResult, errorResult, isErrorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
 import { ENQUEUE } from "./queue.ts";
 import { checkCount, checkKey, printable } from "../validate.ts";
@@ -227,7 +227,7 @@ function mutate(
     const value = mutation.type === "sum"
       ? sum(current, mutation)
       : computeU64(current, mutation);
-    if ("code" in value) return value;
+    if (isErrorResult(value)) return value;
     if (value.data.length > limits.valueBytesMax) {
       return errorResult(
         "VALUE_TOO_LARGE",
@@ -369,7 +369,7 @@ function sum(
   if (bytes > SUM_BYTES_MAX) return tooLargeForSum(bytes);
   const isBounded = min !== undefined || max !== undefined || clamp;
   const total = add(present, { operand, isBounded });
-  if ("code" in total) return total;
+  if (isErrorResult(total)) return total;
   let bounded = total;
   if (min !== undefined && bounded.value < min.value) bounded = min;
   if (max !== undefined && bounded.value > max.value) bounded = max;

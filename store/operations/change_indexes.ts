@@ -23,7 +23,7 @@ import type {
 } from "../../proto/generated/kvstore.ts";
 import type { Access } from "../footprint.ts";
 import { describeIndex } from "../indexes/entries.ts";
-import { errorResult } from "../result.ts";
+import { errorResult, isErrorResult } from "../result.ts";
 import { IndexReader } from "../indexes/index_reader.ts";
 import { prefixRange } from "../indexes/layout.ts";
 import { printable } from "../validate.ts";
@@ -55,7 +55,7 @@ export const CREATE_INDEXES: CommandDefinition<
 
   *apply({ indexes }, { store: { mvcc, keys, indexLifecycle } }) {
     const created = yield* indexLifecycle.create(indexes);
-    if ("code" in created) return created;
+    if (isErrorResult(created)) return created;
     const reader = new IndexReader(mvcc);
     const present = {
       revision: mvcc.revision,

@@ -14,6 +14,7 @@ import { andThen, mapSteps, type MaybeSteps } from "../maybe_steps.ts";
 import { isOneKey, targetOf } from "../range.ts";
 import {
   type ErrorResult,
+  isErrorResult,
   type OperationResult,
   withDeferred,
 } from "../result.ts";
@@ -52,7 +53,7 @@ function* prepareAmongForeign(
   execution: Execution,
 ): Steps<ErrorResult | PreparedChange> {
   const previous = yield* execution.readOwned(targetOf(request));
-  if ("code" in previous) return previous;
+  if (isErrorResult(previous)) return previous;
   return changeOf(request, execution, () => previous);
 }
 

@@ -39,7 +39,12 @@ import type {
 import { all, withPrevious } from "../footprint.ts";
 import type { KeyWrite } from "../keys.ts";
 import { rangeOf } from "../range.ts";
-import { type ErrorResult, errorResult, withDeferred } from "../result.ts";
+import {
+  type ErrorResult,
+  errorResult,
+  isErrorResult,
+  withDeferred,
+} from "../result.ts";
 import { checkRequiredIndexes } from "./change_indexes.ts";
 import type { OperationDefinition } from "./definition.ts";
 import { checkKey, checkTtl } from "../validate.ts";
@@ -94,9 +99,9 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
       : record
       ? NO_BYTES
       : null;
-    if (current !== null && "code" in current) return current;
+    if (current !== null && isErrorResult(current)) return current;
     const value = modifiedValue(request, { current, valueBytesMax });
-    if ("code" in value) return value;
+    if (isErrorResult(value)) return value;
     const lease = request.lease ?? record?.lease ?? 0n;
     const write = {
       key,

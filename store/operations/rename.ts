@@ -7,7 +7,7 @@
 
 import type { RenameRequest } from "../../proto/generated/kvstore.ts";
 import { rangeOf } from "../range.ts";
-import { errorResult } from "../result.ts";
+import { errorResult, isErrorResult } from "../result.ts";
 import type { OperationDefinition } from "./definition.ts";
 import { checkKey, printable } from "../validate.ts";
 
@@ -32,7 +32,7 @@ export const RENAME: OperationDefinition<RenameRequest> = {
       return errorResult("KEY_NOT_FOUND", `Key not found: ${printable(from)}`);
     }
     const value = execution.readValue(record);
-    if ("code" in value) return value;
+    if (isErrorResult(value)) return value;
     const write = { key: to, value, lease: record.lease };
     // `spend` counts the copied value against the transaction's limit of bytes. Without it, one
     // small transaction could make every replica copy hundreds of large values.
