@@ -1,18 +1,31 @@
 /**
  * Runs one operation, or a transaction with all its operations, in one revision. The store can't
- * roll changes back, so everything that can fail comes before the first change. In that first
- * phase, the operations only "announce" what they will write and return:
+ * roll changes back, so a command has two phases, and everything that can fail is in the first:
  *
  * ```text
- *   1. the footprint               duplicate keys
- *   2. `apply` of each operation   comparisons, unknown leases, invalid values
- *   3. the announced writes        the deleted keys, entries in indexes, and duplicates among them
- *   4. the announced reads         invalid revisions, a result that is too large
- *   5. the changes and the reads, in order, which can't fail
+ *   first phase                       may fail because of
+ *   1. the footprint                  a key that is written twice
+ *   2. `apply` of each operation      comparisons, unknown leases, invalid values
+ *   3. the announced writes           too many deleted keys or index entries, a unique index
+ *   4. the announced reads            invalid revisions, a result that is too large
+ *
+ *   second phase
+ *   5. the changes and the reads, in order
  * ```
  *
+ * In step 2, an operation changes nothing. It "announces" what it will write and return, with the
+ * methods `announce…` and `select…`, and returns a function that does this work in step 5.
+ * `operations/table.ts` drives the steps.
+ *
  * So writes are checked before reads, as in etcd, and a transaction with several errors gets the
- * same error. Steps 1 to 4 count all work in the budget (`command_budget.ts`), also for step 5.
+ * same error.
+ *
+ * Three amounts are counted along the way:
+ *
+ * - `budget` limits the work of the whole command (`command_budget.ts`). Steps 1 to 4 count their
+ *   own work with `meter`, and the coming work of step 5 with `reserve`.
+ * - `keys.stepBudget` limits nothing. It only says when to pause, so that the node does other work.
+ * - `#bytesLeft` limits the size of the result.
  *
  * @module
  */
@@ -131,6 +144,23 @@ export interface ExecutionNeeds {
   readonly ownership: Pick<Ownership, "currentFilter">;
 }
 
+/** Who reads the entries that a command returns, and so what must be known about their size. */
+type ReadMode =
+  /** The client's node reads them later, in any size. The result only says where they are. */
+  | { readonly type: "deferred" }
+  /** The command reads them. It is a single operation, so no earlier change affects their size. */
+  | { readonly type: "single" }
+  /** The command reads them, after the puts and deletes that it has announced so far. */
+  | {
+    readonly type: "transaction";
+    readonly writes: Map<Key, KeyWrite>;
+    readonly deletes: { range: Range; count: number }[];
+  };
+
+const DEFERRED: ReadMode = { type: "deferred" };
+const SINGLE: ReadMode = { type: "single" };
+
+/** One command, through both of its phases. All its operations share this object. */
 export class Execution {
   readonly mvcc: Mvcc;
   readonly keys: Keys;
@@ -140,20 +170,14 @@ export class Execution {
   /** The revision that the changes will get: one above the store's revision before the command. */
   readonly revision: number;
   readonly #store: ExecutionNeeds;
-  readonly #deferReads: boolean;
+  #readMode: ReadMode;
+  /** The announced reads. */
   readonly #selections: ReturnedEntries[] = [];
-  /**
-   * The puts and deletes that the transaction's operations have announced so far. They change the
-   * size of later reads. Null if that doesn't matter: outside of a transaction, or if reads are
-   * deferred.
-   */
-  #announced: {
-    readonly writes: Map<Key, KeyWrite>;
-    readonly deletes: { range: Range; count: number }[];
-  } | null = null;
+  /** How much the result may still grow. */
   #bytesLeft: number;
   /** The entries and records that queries have met while keys have expired. */
   #queriedKeys = 0;
+  /** As in `CommandContext`. */
   readonly #areQueriesClear: boolean;
 
   /** The announced writes that matter for indexes; undefined as long as there are none. */
@@ -178,19 +202,23 @@ export class Execution {
     this.revision = store.mvcc.revision + 1;
     this.budget = store.budget;
     this.#store = store;
-    this.#deferReads = deferReads;
+    this.#readMode = deferReads ? DEFERRED : SINGLE;
     this.#areQueriesClear = areQueriesClear;
     this.#bytesLeft = store.limits.responseBytesMax;
   }
 
-  /** Returns an error if a transaction writes a key twice, otherwise null. */
+  /** Call first if the command is a transaction. Returns an error if it writes a key twice. */
   checkTransaction(footprint: Footprint): ErrorResult | null {
-    if (!this.#deferReads) this.#announced = { writes: new Map(), deletes: [] };
+    if (this.#readMode.type === "single") {
+      this.#readMode = { type: "transaction", writes: new Map(), deletes: [] };
+    }
     const duplicate = findDuplicateWrite(footprint);
     if (duplicate === null) return null;
     const text = `Transaction writes a key twice: ${JSON.stringify(duplicate)}`;
     return errorResult("DUPLICATE_KEY", text);
   }
+
+  // ---------------------------------------------------------------- reads of the first phase
 
   /** What a read of an index needs. Such a read is only valid in the first phase. */
   indexSource(): IndexSource {
@@ -223,9 +251,9 @@ export class Execution {
   }
 
   /**
-   * Hides expired records from a query. Even a count must then look at each record, so a command
-   * whose queries meet more than one batch of keys stops, and the store deletes these records
-   * first.
+   * Hides the records that have expired, but aren't deleted yet, from a query. Even a count must
+   * then look at each record. So a command whose queries meet more than one batch of keys stops.
+   * The store then deletes the expired records, and runs the command again.
    */
   #withoutExpired(part: ScanPart): ScanPart {
     const { expired, budget, limits } = this.#store;
@@ -248,6 +276,8 @@ export class Execution {
     return count;
   }
 
+  // ---------------------------------------------------------------- writes
+
   /**
    * Notes that an operation will put a key, and checks the key, its lease and its required indexes.
    * Returns the error if {@linkcode Execution.put} must not be called with this write, otherwise
@@ -257,7 +287,9 @@ export class Execution {
     write: KeyWrite,
     requiredIndexes?: readonly Index[],
   ): ErrorResult | null {
-    this.#announced?.writes.set(write.key, write);
+    if (this.#readMode.type === "transaction") {
+      this.#readMode.writes.set(write.key, write);
+    }
     const error = this.keys.checkPut(write) ??
       this.#store.indexUpkeep.checkReady(requiredIndexes);
     if (error !== null) return error;
@@ -288,16 +320,17 @@ export class Execution {
     if (this.#store.indexUpkeep.hasIndexes) {
       (this.#indexCheck ??= new WriteCheck(this.#store)).addDelete(range);
     }
+    // One key without index entries has a fixed cost. `checkAnnounced` finds the cost of the rest.
     if (
       isOneKey(range) && this.#store.indexUpkeep.covering(range.start) === null
     ) {
       this.budget.reserve(WORK.row);
       this.budget.reserveDeleteRoom(deletedBytesOf(range.start));
     } else (this.#deletes ??= []).push(range);
-    if (this.#announced === null) return;
+    if (this.#readMode.type !== "transaction") return;
     const count = isOneKey(range) ? 1 : this.mvcc.count(range, 0);
     this.keys.stepBudget.spend(workToCount(count));
-    this.#announced.deletes.push({ range, count });
+    this.#readMode.deletes.push({ range, count });
   }
 
   /** Makes the announced delete of one key, in the second phase. False if the key doesn't exist. */
@@ -305,6 +338,8 @@ export class Execution {
     const oldTuples = this.#deletedTuples?.get(key);
     return this.keys.delete(key, this.revision, { oldTuples });
   }
+
+  // ---------------------------------------------------------------- the result
 
   /**
    * Notes that an operation will return these entries, so that their size is checked before the
@@ -324,14 +359,16 @@ export class Execution {
    * keys will be deleted: each deleted key lets the read reach one more entry.
    */
   #afterChanges(selection: ReturnedEntries): ReturnedEntries {
+    if (this.#readMode.type !== "transaction") return selection;
     const isRange = selection.type === "range";
-    const isUnaffected = isRange &&
-      (selection.countOnly || selection.revision !== 0);
-    if (this.#announced === null || isUnaffected) return selection;
+    // A count returns no entries, and a named revision lacks the transaction's changes.
+    if (isRange && (selection.countOnly || selection.revision !== 0)) {
+      return selection;
+    }
     const { range } = selection;
     const readsValues = !selection.keysOnly ||
       isRange && needsValues(selection);
-    const { writes, deletes } = this.#announced;
+    const { writes, deletes } = this.#readMode;
     const subtract = ({ key, value }: KeyWrite) => {
       this.#bytesLeft -= ENTRY_OVERHEAD_BYTES + key.length +
         (readsValues ? value.length : 0);
@@ -378,7 +415,8 @@ export class Execution {
    * of a transaction: all other reads in the log have one shard key.
    */
   mayReturnForeign(range: Range): boolean {
-    return !this.#deferReads && this.#store.ownership.currentFilter !== null &&
+    return this.#readMode.type !== "deferred" &&
+      this.#store.ownership.currentFilter !== null &&
       !hasOneShardKey(range);
   }
 
@@ -406,6 +444,8 @@ export class Execution {
     return { ...NOTHING, entries, revision: mvcc.revision };
   }
 
+  // ---------------------------------------------------------------- queues
+
   /**
    * Postpones a change of queues until {@linkcode Execution.finishQueues}, which copies what
    * `change` returns into `result`. Readers of queues wait while messages change, so these changes
@@ -429,6 +469,8 @@ export class Execution {
     return this.queues.changeTogether(this.#queueChanges ?? [], this.revision);
   }
 
+  // ---------------------------------------------------------------- checks
+
   /**
    * Counts bytes that an operation reads or computes against the size limit of the result, and
    * returns an error beyond that limit. Without it, a small command could make every replica handle
@@ -447,9 +489,11 @@ export class Execution {
   }
 
   /**
-   * The error if the announced writes together would break a unique index, or if the announced
-   * entries are too large or cannot be read. Otherwise null. `failure` is the error of the last
-   * operation, if it has failed. An earlier value that an index refuses goes before that error.
+   * Steps 3 and 4. Returns an error if the announced writes together would break a unique index, or
+   * if the announced entries are too large or cannot be read. Otherwise null.
+   *
+   * `failure` is the error at which step 2 has stopped, if any. It is returned, unless an index
+   * refuses the value of an earlier operation: the error of the earliest operation wins.
    */
   *checkAnnounced(failure: ErrorResult | null): Steps<ErrorResult | null> {
     if (failure === null && this.#deletes !== undefined) {
@@ -466,7 +510,7 @@ export class Execution {
       const isRange = selection.type === "range";
       const error = isRange ? this.#checkRevision(selection.revision) : null;
       if (error !== null) return error;
-      if (this.#deferReads) continue;
+      if (this.#readMode.type === "deferred") continue;
       const tooLarge = this.spend(
         yield* isRange
           ? this.#rangeCost(selection)
@@ -477,7 +521,7 @@ export class Execution {
     return null;
   }
 
-  /** Counts the keys of a range in the budget. A key in two ranges counts twice. */
+  /** Counts the deletes of a range's keys in the budget. A key in two ranges counts twice. */
   *#reserveDeletes(range: Range): Steps<void> {
     const store = this.#store;
     if (this.budget.meter(WORK.lookup)) yield;
@@ -489,6 +533,7 @@ export class Execution {
       return;
     }
     const isOwned = store.ownership.currentFilter;
+    // The bytes of the command's first key don't count, so that any single record can be deleted.
     let isKeyFree = range === this.#deletes![0];
     for (const record of this.mvcc.existing(range)) {
       if (this.budget.meter(WORK.visit)) yield;
@@ -562,9 +607,11 @@ export class Execution {
     return bytes;
   }
 
+  // ---------------------------------------------------------------- reads of the second phase
+
   /** The reads need no size limit: `checkAnnounced` has already checked that their entries fit. */
   #read(selection: ReturnedEntries): MaybeSteps<Selected> {
-    if (this.#deferReads) return this.#readAtOnce(selection);
+    if (this.#readMode.type === "deferred") return this.#readAtOnce(selection);
     if (selection.type === "range") return this.#readRange(selection);
     return isOneKey(selection.range)
       ? this.#readAtOnce(selection)
@@ -574,7 +621,7 @@ export class Execution {
   /** Reads one key, or defers any read. */
   #readAtOnce(selection: ReturnedEntries): Selected {
     const { revision } = this.mvcc;
-    if (this.#deferReads) {
+    if (this.#readMode.type === "deferred") {
       return { ...NOTHING, revision, deferred: this.#queryOf(selection) };
     }
     const { range, keysOnly } = selection;
