@@ -540,7 +540,7 @@ export class Store {
     request: Request,
     context: CommandContext,
   ): Steps<Result> {
-    const { areQueriesClear: withQueries = false } = context;
+    const { areExpiredRecordsGone: withQueries = false } = context;
     const { expiry, keys, mvcc, budget } = this.#parts;
     const delay = yield* expiry.clear(context.footprint, { withQueries });
     if (delay !== null || this.#mustPostpone(request)) {
@@ -555,7 +555,7 @@ export class Store {
       budget.restart();
       return yield* this.#runAmongExpired(request, {
         ...context,
-        areQueriesClear: true,
+        areExpiredRecordsGone: true,
       });
     }
     if (keys.ttlPuts > ttlPuts) {

@@ -178,7 +178,7 @@ export class Execution {
   /** The entries and records that queries have met while keys have expired. */
   #queriedKeys = 0;
   /** As in `CommandContext`. */
-  readonly #areQueriesClear: boolean;
+  readonly #areExpiredRecordsGone: boolean;
 
   /** The announced writes that matter for indexes; undefined as long as there are none. */
   #indexCheck: WriteCheck | undefined;
@@ -190,9 +190,9 @@ export class Execution {
 
   constructor(
     store: ExecutionNeeds,
-    { deferReads, areQueriesClear = false }: {
+    { deferReads, areExpiredRecordsGone = false }: {
       deferReads: boolean;
-      areQueriesClear?: boolean;
+      areExpiredRecordsGone?: boolean;
     },
   ) {
     this.mvcc = store.mvcc;
@@ -203,12 +203,12 @@ export class Execution {
     this.budget = store.budget;
     this.#store = store;
     this.#readMode = deferReads ? DEFERRED : SINGLE;
-    this.#areQueriesClear = areQueriesClear;
+    this.#areExpiredRecordsGone = areExpiredRecordsGone;
     this.#bytesLeft = store.limits.responseBytesMax;
   }
 
   /** Call first if the command is a transaction. Returns an error if it writes a key twice. */
-  checkTransaction(footprint: Footprint): ErrorResult | null {
+  beginTransaction(footprint: Footprint): ErrorResult | null {
     if (this.#readMode.type === "single") {
       this.#readMode = { type: "transaction", writes: new Map(), deletes: [] };
     }
@@ -224,7 +224,7 @@ export class Execution {
   indexSource(): IndexSource {
     const { mvcc, indexReader, expired } = this.#store;
     const point = mvcc.pointOf(0);
-    const isHiding = expired.exist && !this.#areQueriesClear;
+    const isHiding = expired.exist && !this.#areExpiredRecordsGone;
     return {
       point,
       hiddenUntilMs: isHiding ? expired.untilMs : undefined,
@@ -347,7 +347,7 @@ export class Execution {
    * it sees the changes of the transaction's earlier operations.
    */
   select(selection: ReturnedEntries): () => MaybeSteps<Selected> {
-    this.#selections.push(this.#afterChanges(selection));
+    this.#selections.push(this.#chargeEarlierChanges(selection));
     return () => this.#read(selection);
   }
 
@@ -358,7 +358,7 @@ export class Execution {
    * range from the bytes that are left. It returns the selection to measure, with a higher limit if
    * keys will be deleted: each deleted key lets the read reach one more entry.
    */
-  #afterChanges(selection: ReturnedEntries): ReturnedEntries {
+  #chargeEarlierChanges(selection: ReturnedEntries): ReturnedEntries {
     if (this.#readMode.type !== "transaction") return selection;
     const isRange = selection.type === "range";
     // A count returns no entries, and a named revision lacks the transaction's changes.

@@ -110,11 +110,11 @@ export class ListenerLease {
     });
     if (typeof since === "number") {
       this.#confirmedMs = this.#sentMs = since;
-      this.#doubtAt(since + grantedTtlMs(leaseTtlMs));
+      this.#scheduleDoubt(since + grantedTtlMs(leaseTtlMs));
     } else {
       this.#confirmedMs = this.#sentMs = since.#confirmedMs;
       this.doubt = since.doubt;
-      if (this.doubt === null) this.#doubtAt(since.#doubtAtMs);
+      if (this.doubt === null) this.#scheduleDoubt(since.#doubtAtMs);
     }
     owner.endpoints.connections.dependents.add(this.#dependent);
     this.#scheduleRenewal();
@@ -157,7 +157,7 @@ export class ListenerLease {
       const nowMs = performance.now();
       if (this.#isRenewalLate(nowMs)) this.#blockedMs = nowMs;
       if (this.#isStoreDown && this.#outlastsOutages && this.doubt === null) {
-        this.#doubtAt(this.#doubtAtMs + this.#intervalMs);
+        this.#scheduleDoubt(this.#doubtAtMs + this.#intervalMs);
       }
       if (this.#confirmedMs < this.#sentMs) void this.#queryNodes();
       this.#sentMs = nowMs;
@@ -202,7 +202,7 @@ export class ListenerLease {
     this.#confirmedMs = sentMs;
     this.#isStoreDown = false;
     this.doubt = null;
-    this.#doubtAt(sentMs + grantedTtlMs(leaseTtlMs));
+    this.#scheduleDoubt(sentMs + grantedTtlMs(leaseTtlMs));
     onRenewed();
   }
 
@@ -220,7 +220,7 @@ export class ListenerLease {
     this.#isStoreDown = isDown && this.#confirmedMs < startMs;
   }
 
-  #doubtAt(atMs: number): void {
+  #scheduleDoubt(atMs: number): void {
     this.#doubtAtMs = atMs;
     clearTimeout(this.#doubtTimer);
     // After the event loop was blocked, timers fire before sockets are read. The second timer gives

@@ -54,17 +54,17 @@ export class DeadlineOrder {
     this.#derived = derived;
     this.#span = spanBelow(kind);
     this.#start = this.#span.start;
-    this.#findFirst();
+    this.#seekFirst();
   }
 
   /** The Unix time of the first deadline; Infinity if there is none. */
   get firstDeadlineMs(): number {
-    return this.#firstDeadlineMs ?? this.#findFirst();
+    return this.#firstDeadlineMs ?? this.#seekFirst();
   }
 
   /** The key with the first deadline. There must be one. */
   get firstKey(): Key {
-    if (this.#firstDeadlineMs === null) this.#findFirst();
+    if (this.#firstDeadlineMs === null) this.#seekFirst();
     return this.#start.slice(HEAD_BYTES);
   }
 
@@ -118,7 +118,7 @@ export class DeadlineOrder {
     };
   }
 
-  #findFirst(): number {
+  #seekFirst(): number {
     const { end } = this.#span;
     const [first] = this.#derived.reader.existing({ start: this.#start, end });
     this.#start = first?.key ?? end;

@@ -91,7 +91,7 @@ export interface CommandContext {
    */
   readonly deferReads: boolean;
   /** True if the store has just deleted all expired records of the command's queries. */
-  readonly areQueriesClear?: boolean;
+  readonly areExpiredRecordsGone?: boolean;
 }
 
 /**

@@ -239,7 +239,7 @@ function asCommand<Type extends Operation["type"] & Result["type"]>(
       const { store, footprint } = context;
       const execution = new Execution(store, context);
       const error = type === "transact"
-        ? execution.checkTransaction(footprint)
+        ? execution.beginTransaction(footprint)
         : null;
       const work = error ?? definition.apply(request, execution);
       // Most puts and deletes have nothing left to check, and save the cost of a generator.
