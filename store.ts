@@ -24,7 +24,7 @@
  *
  * ```text
  *   refusalOf                    checks the permissions (`store/authorization.ts`)
- *   ownership.filterFor          refuses the key of another shard
+ *   ownership.checkShard         refuses the key of another shard
  *   keys.get                     hides an unfinished command (`store/reads/visible_keys.ts`)
  *     store/mvcc.ts              finds the version in the key index, and reads the value's row
  * ```

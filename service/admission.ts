@@ -248,11 +248,16 @@ export class Admission implements ReadAdmission {
    *
    * @throws {DkvError} DEADLINE_EXCEEDED if no time is left
    */
-  timeoutOf({ timeoutMs }: Pick<CallLimits, "timeoutMs">): number {
+  timeoutOf(limits: Pick<CallLimits, "timeoutMs">): number {
+    this.checkTimeLeft(limits);
+    return limits.timeoutMs ?? this.#options.settings.requestTimeoutMs;
+  }
+
+  /** @throws {DkvError} DEADLINE_EXCEEDED if no time is left */
+  checkTimeLeft({ timeoutMs }: Pick<CallLimits, "timeoutMs">): void {
     if (timeoutMs !== null && timeoutMs <= 0) {
       const text = "The deadline had passed when the request arrived";
       throw new DkvError("DEADLINE_EXCEEDED", text);
     }
-    return timeoutMs ?? this.#options.settings.requestTimeoutMs;
   }
 }

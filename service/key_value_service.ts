@@ -369,7 +369,7 @@ export class KeyValueService {
       result.then(settle, settle);
       return false;
     }
-    this.admission.timeoutOf(waiter);
+    this.admission.checkTimeLeft(waiter);
     checkWrite(footprint, this.settings.requestBytesMax);
     this.#checkKeyLimit(request, footprint, waiter);
     if (request.type === "createIndexes") checkDirections(request, this.#group);

@@ -240,6 +240,15 @@ export class Ownership {
   // ---------------------------------------------------------------- reads
 
   /**
+   * Like {@linkcode filterFor}, for a caller that needs no filter.
+   *
+   * @throws {DkvError} WRONG_SHARD
+   */
+  checkShard(access: Footprint, caller: Caller, revision: number): void {
+    this.filterFor(access, caller, revision);
+  }
+
+  /**
    * Checks a read at a revision, 0 for the newest. Returns the filter for the keys that it may
    * see, or null if there is nothing to hide.
    *

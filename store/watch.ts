@@ -132,7 +132,7 @@ export interface WatchedStore {
   readonly timer: StepTimer;
   readonly state: Pick<StoreState, "removedDeletes" | "position">;
   readonly eventHistory: Pick<EventHistory, "searchCompacted" | "page">;
-  readonly ownership: Pick<Ownership, "shard" | "filterFor" | "watchScope">;
+  readonly ownership: Pick<Ownership, "shard" | "checkShard" | "watchScope">;
   readonly keys: Pick<VisibleKeyReader, "previousOf">;
   refusalOf(
     footprint: Footprint,
@@ -318,7 +318,7 @@ export class Watchers {
     // A watch from after a split that its client has missed gets no changes. It opens nevertheless,
     // and then ends, so that the client can check first that its revision is from this database.
     if (fromRevision <= scope.lastRevision) {
-      ownership.filterFor({ type: "read", range }, caller, fromRevision);
+      ownership.checkShard({ type: "read", range }, caller, fromRevision);
     }
     this.#budget.check(weightOf(options), "watches");
     const nextRevision = fromRevision === 0

@@ -378,14 +378,22 @@ export class ReadGate {
 
   /** @throws {DkvError} WRONG_SHARD if the caller has missed a split of this shard */
   checkShard(caller: Caller): void {
-    this.#filterFor({ type: "inspectData" }, caller, 0);
+    this.#replica.store.ownership.checkShard(
+      { type: "inspectData" },
+      caller,
+      0,
+    );
   }
 
   /** Checks the permission, the shard and the quota, and returns the expired keys to hide. */
   #enter(access: Footprint, reader: ReadCaller): Expired | null {
     this.#replica.quiescence.noteUse();
     this.#admission.check(access, reader.caller);
-    this.#filterFor(access, reader.caller, reader.revision ?? 0);
+    this.#replica.store.ownership.checkShard(
+      access,
+      reader.caller,
+      reader.revision ?? 0,
+    );
     // The node's own reads are exempt: it must be able to clean up after a client that has used up
     // the quota.
     if (reader.caller.type !== "trusted") this.#options.countRead();

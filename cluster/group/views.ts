@@ -85,7 +85,7 @@ export class Views implements Disposable {
 
   get history(): HistoryView {
     return new HistoryView(this.#store, (revision) => {
-      this.#options.filterAt(this.#options.revision ?? 0);
+      this.#checkShard(this.#options.revision ?? 0);
       return this.#options.filterAt(revision);
     });
   }
@@ -127,10 +127,19 @@ export class Views implements Disposable {
     this.close();
   }
 
+  /**
+   * A shard can split between two steps of a read, so each step checks it again.
+   *
+   * @throws {DkvError} WRONG_SHARD
+   */
+  #checkShard(revision: number): void {
+    this.#options.filterAt(revision);
+  }
+
   /** The store, for a view of its newest state. */
   readonly #newestStore = (): Store => {
     const store = this.#store();
-    this.#options.filterAt(0);
+    this.#checkShard(0);
     return store;
   };
 
