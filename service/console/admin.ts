@@ -27,12 +27,14 @@ import { capitalized, durationText, sizeText } from "./units.ts";
 import { href } from "./location.ts";
 import { leaderOf, nodeTable, POLL, pollMembers } from "./overview.ts";
 import {
+  ACTIONS_COLUMN,
   badge,
   card,
   columns,
   download,
   grid,
   note,
+  numberColumn,
   type PageProps,
   tags,
   useLoad,
@@ -225,15 +227,15 @@ function databaseTable(databases: readonly DatabaseInfo[]): VNode {
   });
   const headings = [
     "Name",
-    "#Shards",
-    "#Replicas",
-    "#Keys",
-    "#Messages",
-    "#Size",
-    "#History",
+    numberColumn("Shards"),
+    numberColumn("Replicas"),
+    numberColumn("Keys"),
+    numberColumn("Messages"),
+    numberColumn("Size"),
+    numberColumn("History"),
     "Quota",
   ];
-  return grid([...headings, "_Actions"], rows);
+  return grid([...headings, ACTIONS_COLUMN], rows);
 }
 
 // ------------------------------------------------------------------ members
@@ -391,7 +393,7 @@ function userTable(
   const off =
     "Authentication is off, so anyone can do everything, whatever these roles say. To turn it on, run this command:";
   return [
-    grid(["Name", "Roles", "_Actions"], rows),
+    grid(["Name", "Roles", ACTIONS_COLUMN], rows),
     !isAuthEnabled && [note(off), commandLine("dkv auth enable")],
   ];
 }
@@ -464,7 +466,7 @@ function roleTable(
     const actions = [grant, deleteButton("role", role)];
     return [role, lines.length > 0 ? lines : "nothing", actions];
   });
-  return grid(["Name", "Allows", "_Actions"], rows);
+  return grid(["Name", "Allows", ACTIONS_COLUMN], rows);
 }
 
 // ------------------------------------------------------------------ backup

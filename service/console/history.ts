@@ -53,6 +53,7 @@ import {
   grid,
   type Loaded,
   note,
+  numberColumn,
   type PageProps,
   quietButton,
   tags,
@@ -451,7 +452,9 @@ function State({ span }: { span: Span }): VNode {
     });
     const none = "No key had this prefix at that time.";
     return [
-      grid(["Key", "#Version", "#Revision"], rows, { none }),
+      grid(["Key", numberColumn("Version"), numberColumn("Revision")], rows, {
+        none,
+      }),
       all.length > limit &&
       quietButton("Show more", () => setLimit(limit + PAGE_KEYS)),
     ];

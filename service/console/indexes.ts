@@ -41,10 +41,12 @@ import { currentPlace, href, hrefWith, selectionHref } from "./location.ts";
 import { QueryCard } from "./query.ts";
 import type { Sorting } from "./records.ts";
 import {
+  ACTIONS_COLUMN,
   badge,
   cardOf,
   grid,
   type Loaded,
+  numberColumn,
   type PageProps,
   tags,
   useLoad,
@@ -157,7 +159,13 @@ export function IndexList(
   return cardOf({ title: "Indexes", tools }, indexes, (all) => {
     const shown = all.slice(0, SHOWN_INDEXES_MAX);
     const rows = shown.map((info) => rowOf(info, database));
-    const headings = ["Index", "Fields", "State", "#Entries", "_Actions"];
+    const headings = [
+      "Index",
+      "Fields",
+      "State",
+      numberColumn("Entries"),
+      ACTIONS_COLUMN,
+    ];
     const none = "There are no indexes for this folder or its subfolders.";
     return [
       grid(headings, rows, { none }),

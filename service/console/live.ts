@@ -22,6 +22,7 @@ import {
   failure,
   grid,
   note,
+  numberColumn,
   type PageProps,
   tags,
   useLoad,
@@ -125,7 +126,9 @@ function Locks({ database, prefix }: Props): VNode {
     );
     const none = "No lock is held.";
     return [
-      grid(["Name", "State", "Program", "#Revision"], rows, { none }),
+      grid(["Name", "State", "Program", numberColumn("Revision")], rows, {
+        none,
+      }),
       !list.isComplete &&
       note(
         "There are more locks than this list can show. Enter a longer prefix to see the others.",

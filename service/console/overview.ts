@@ -41,12 +41,14 @@ import {
   timeText,
 } from "./units.ts";
 import {
+  ACTIONS_COLUMN,
   badge,
   card,
   columns,
   empty,
   grid,
   note,
+  numberColumn,
   type PageProps,
   tags,
   useLoad,
@@ -269,10 +271,17 @@ export function nodeTable(
       ...actionsOf ? [actionsOf(member)] : [],
     ];
   });
-  const headings = ["Node", "State", "#Lag", "#Size", "#Free", "#Up for"];
+  const headings = [
+    "Node",
+    "State",
+    numberColumn("Lag"),
+    numberColumn("Size"),
+    numberColumn("Free"),
+    numberColumn("Up for"),
+  ];
   const none =
     "To see the nodes, you need a permission in the database named default.";
-  return grid(actionsOf ? [...headings, "_Actions"] : headings, cells, {
+  return grid(actionsOf ? [...headings, ACTIONS_COLUMN] : headings, cells, {
     none,
   });
 }

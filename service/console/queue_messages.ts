@@ -26,7 +26,18 @@ import {
 } from "./queue_text.ts";
 import { capitalized, timeText } from "./units.ts";
 import { ValueView } from "./value.ts";
-import { card, cardOf, empty, grid, tags, useLoad, when } from "./view.ts";
+import {
+  ACTIONS_COLUMN,
+  card,
+  cardOf,
+  empty,
+  grid,
+  type GridColumn,
+  numberColumn,
+  tags,
+  useLoad,
+  when,
+} from "./view.ts";
 
 const { a, code, div, h3, pre, span } = tags;
 
@@ -46,16 +57,16 @@ const VERBS: Readonly<Record<State, readonly Verb[]>> = {
   dead: ["retry", "drop"],
 };
 
-/** The columns of a list, by their headings. */
+/** The cells of a list, by the headings of their columns. */
 const CELLS = {
   Enqueued: ({ enqueuedAtMs }) => timeText(enqueuedAtMs),
   Due: ({ dueAtMs }) => timeText(dueAtMs),
   Ended: ({ dueAtMs }) => timeText(dueAtMs),
   "Ordering key": ({ orderingKey }) => code(null, orderingKey),
-  "#Priority": ({ priority }) => priority,
-  "#Deliveries": deliveriesOf,
-  "#Waited": waitTimeOf,
-  "#Ran": runTimeOf,
+  Priority: ({ priority }) => priority,
+  Deliveries: deliveriesOf,
+  Waited: waitTimeOf,
+  Ran: runTimeOf,
   Progress: ({ progress }) => progressView(progress),
   Listener: ({ holder }) => holder,
   Result: ({ result }) =>
@@ -63,15 +74,25 @@ const CELLS = {
   "Last error": ({ error }) => shortened(error?.message ?? "", 200),
 } satisfies Record<string, (message: QueueMessage) => ComponentChildren>;
 
+type Heading = keyof typeof CELLS;
+
+const NUMBERS: readonly Heading[] = ["Priority", "Deliveries", "Waited", "Ran"];
+
 /** The columns that the list of each state has, besides the id and the value. */
-const COLUMNS: Readonly<Record<State, readonly (keyof typeof CELLS)[]>> = {
-  delayed: ["Due", "#Deliveries", "Last error"],
+const COLUMNS: Readonly<Record<State, readonly Heading[]>> = {
+  delayed: ["Due", "Deliveries", "Last error"],
   blocked: ["Enqueued", "Ordering key"],
-  ready: ["Due", "#Priority", "#Deliveries", "Last error"],
-  running: ["Listener", "#Deliveries", "#Ran", "Progress"],
-  completed: ["Ended", "#Deliveries", "#Waited", "#Ran", "Result"],
-  dead: ["Ended", "#Deliveries", "Last error"],
+  ready: ["Due", "Priority", "Deliveries", "Last error"],
+  running: ["Listener", "Deliveries", "Ran", "Progress"],
+  completed: ["Ended", "Deliveries", "Waited", "Ran", "Result"],
+  dead: ["Ended", "Deliveries", "Last error"],
 };
+
+function columnsOf(state: State): GridColumn[] {
+  return COLUMNS[state].map((heading) =>
+    NUMBERS.includes(heading) ? numberColumn(heading) : heading
+  );
+}
 
 interface MessagesProps {
   readonly place: QueueAddress;
@@ -116,7 +137,7 @@ export function Messages(props: MessagesProps): VNode {
     ...COLUMNS[state].map((heading) => CELLS[heading](message)),
     VERBS[state].map((verb) => changeButton(verb, place, message.id)),
   ];
-  const headings = ["Id", "Value", ...COLUMNS[state], "_Actions"];
+  const headings = ["Id", "Value", ...columnsOf(state), ACTIONS_COLUMN];
   const none = state === "completed" && !props.isKeeping
     ? "This queue keeps a completed message only if it has a result, and for up to an hour. To keep all completed messages, click Keep."
     : `There are no ${start === "" ? "" : "further "}${state} messages.`;
@@ -172,7 +193,7 @@ export function DeadLetters(
     }));
     return rows.flat();
   };
-  const headings = ["Queue", "Id", "Value", ...COLUMNS.dead];
+  const headings = ["Queue", "Id", "Value", ...columnsOf("dead")];
   return card(
     "First dead letters",
     VERBS.dead.map((verb) => changeButton(verb, place)),

@@ -12,17 +12,17 @@ import { href } from "./location.ts";
 import { pauseButton } from "./queue_actions.ts";
 import { nameOf, spanText, stateBadge, STATES } from "./queue_text.ts";
 import { capitalized } from "./units.ts";
-import { badge, grid, tags } from "./view.ts";
+import { ACTIONS_COLUMN, badge, grid, numberColumn, tags } from "./view.ts";
 
 const { a, code, span, strong } = tags;
 
 const HEADINGS = [
   "Name",
   "Messages",
-  ...STATES.map((state) => `#${capitalized(state)}`),
-  "#Longest wait",
-  "#Listeners",
-  "_Actions",
+  ...STATES.map((state) => numberColumn(capitalized(state))),
+  numberColumn("Longest wait"),
+  numberColumn("Listeners"),
+  ACTIONS_COLUMN,
 ];
 
 /** `none` is the text for an empty table. */

@@ -41,7 +41,15 @@ import {
   STATES,
 } from "./queue_text.ts";
 import { durationText, sizeText, timeText } from "./units.ts";
-import { card, grid, tags, useLoad, when } from "./view.ts";
+import {
+  ACTIONS_COLUMN,
+  card,
+  grid,
+  numberColumn,
+  tags,
+  useLoad,
+  when,
+} from "./view.ts";
 
 const { a, code, span } = tags;
 
@@ -184,7 +192,7 @@ function scheduleCard(
     nextRunView(nextAtMs),
     scheduleButtons(place, name),
   ]);
-  const headings = ["Name", "Rule", "Next run", "_Actions"];
+  const headings = ["Name", "Rule", "Next run", ACTIONS_COLUMN];
   const none = "This queue has no schedules.";
   return card("Schedules", null, grid(headings, rows, { none }));
 }
@@ -209,7 +217,12 @@ function listenerCard(
     formatCount(concurrency),
     formatCount(prefetch),
   ]);
-  const headings = ["Program", "#Running", "#Concurrency", "#Prefetch"];
+  const headings = [
+    "Program",
+    numberColumn("Running"),
+    numberColumn("Concurrency"),
+    numberColumn("Prefetch"),
+  ];
   const none = "No listener is connected.";
   return card(title, null, grid(headings, rows, { none }));
 }

@@ -17,6 +17,7 @@ import {
   grid,
   labeled,
   note,
+  numberColumn,
   tags,
   useLoad,
   when,
@@ -33,7 +34,12 @@ const SORT_NAMES: Readonly<Record<Sort, string>> = {
   read: "Bytes read",
   written: "Bytes written",
 };
-const LOAD_HEADINGS = ["#Reads", "#Writes", "#Read", "#Written"];
+const LOAD_HEADINGS = [
+  numberColumn("Reads"),
+  numberColumn("Writes"),
+  numberColumn("Read"),
+  numberColumn("Written"),
+];
 
 const NONE = { none: "No requests in the last 20 seconds." };
 
@@ -94,7 +100,7 @@ export function Top(): ComponentChildren {
         const name = code(null, nameOf(key) || "–");
         return [name, database, operation, latencyText(durationUs)];
       });
-      const headings = ["Key", "Database", "Request", "#Duration"];
+      const headings = ["Key", "Database", "Request", numberColumn("Duration")];
       return [
         columns(
           card("Busiest keys", scope, busy("Key", keys)),

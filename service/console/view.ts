@@ -226,27 +226,44 @@ export function cardOf<T>(
   return card(title, tools, when(loaded, show));
 }
 
+/** A column of a {@linkcode grid}. A string stands for a column of text with that heading. */
+export type GridColumn = string | {
+  readonly heading: string;
+  /** The class of its cells. */
+  readonly layout: "number" | "actions";
+};
+
+/** The column of a row's buttons. Only screen readers show its heading. */
+export const ACTIONS_COLUMN: GridColumn = {
+  heading: "Actions",
+  layout: "actions",
+};
+
+export function numberColumn(heading: string): GridColumn {
+  return { heading, layout: "number" };
+}
+
 /**
- * A table. A heading that begins with `#` makes a column of numbers, and a heading that begins with
- * `_` is shown only to screen readers. If the window is too narrow for columns, each cell shows its
- * heading. Without rows, the text `none` is shown instead.
+ * A table. If the window is too narrow for columns, each cell shows its heading. Without rows, the
+ * text `none` is shown instead.
  */
 export function grid(
-  headings: readonly string[],
+  headings: readonly GridColumn[],
   rows: readonly ComponentChildren[][],
   { none = "There are none." } = {},
 ): VNode {
   if (rows.length === 0) return empty(none);
   const { table, tbody, td, th, thead, tr } = tags;
-  const columns = headings.map((text) => ({
-    class: { "#": "number", _: "actions" }[text[0]!],
-    "data-heading": text.replace(/^[#_]/, ""),
-  }));
-  const head = columns.map((column) =>
-    th(column, span(null, column["data-heading"]))
+  const attributes = headings.map((column) =>
+    typeof column === "string"
+      ? { "data-heading": column }
+      : { class: column.layout, "data-heading": column.heading }
+  );
+  const head = attributes.map((cell) =>
+    th(cell, span(null, cell["data-heading"]))
   );
   const body = rows.map((row) =>
-    tr(null, row.map((cell, at) => td(columns[at]!, cell)))
+    tr(null, row.map((cell, at) => td(attributes[at]!, cell)))
   );
   return div(
     { class: "scrolls", tabIndex: 0 },
