@@ -142,14 +142,10 @@ export class OperationLifecycle {
         convert: options.convert,
         resolve,
         reject,
+        isGet: operation.type === "get" || operation.type === "query",
+        allowStale: "allowStale" in operation && operation.allowStale,
+        barrierPrefix: barrierPrefixOf(operation),
       });
-      pending.isGet = operation.type === "get" || operation.type === "query";
-      if (operation.type === "delete" && !operation.batch?.sinceRevision) {
-        pending.barrierPrefix = operation.range &&
-          commonPrefixOf(operation.range);
-      }
-      pending.allowStale = "allowStale" in operation &&
-        operation.allowStale;
       this.#add(pending);
     });
   }
@@ -348,4 +344,12 @@ function leaveOrderToStore(pending: PendingOperation): number {
 /** True for a write that a node may have received, and has not refused. */
 function mayTakeEffect(pending: PendingOperation): boolean {
   return pending.isWrite && (pending.maybeApplied || pending.isInFlight);
+}
+
+/** See `OrderedCall.barrierPrefix`. */
+function barrierPrefixOf(operation: Request): string | undefined {
+  if (operation.type !== "delete" || operation.batch?.sinceRevision) {
+    return undefined;
+  }
+  return operation.range && commonPrefixOf(operation.range);
 }

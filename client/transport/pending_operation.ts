@@ -60,6 +60,9 @@ type PendingFields = Pick<
   | "encoded"
   | "id"
   | "sequence"
+  | "isGet"
+  | "allowStale"
+  | "barrierPrefix"
   | "keys"
   | "shardHash"
   | "signal"
@@ -74,91 +77,118 @@ type PendingFields = Pick<
 /**
  * An operation, from its call until its promise is settled. All times are by `performance.now()`.
  *
+ * It waits in the send queue (`send_queue.ts`), is in flight, and returns to that queue if the
+ * attempt fails. `settled` is no further stage: a timeout or an abort settles the operation
+ * wherever it is.
+ *
  * This is a class for the sake of garbage collection. When many objects of one literal have lived
  * for a while, V8 allocates the next ones in the old generation, where each would keep everything
  * it refers to alive long after its response. V8 doesn't do that for objects made by a constructor.
  */
 export class PendingOperation implements OrderedCall<PendingOperation> {
+  // ---------------------------------------------------------------- the request
+
   /**
    * A `PipelineOperation` without its timeout. It is encoded during the call, so that the program
    * can reuse its buffers at once, and a retry sends the same operation.
    */
   encoded: Uint8Array;
+  /** The length of the part at the start of `encoded` that names the operations to follow. */
+  #followedBytes = 0;
   /** The node repeats this number in its response. */
   readonly id: number;
   /** Its number in the session. A read has 0, unless it goes through the log like a write. */
   sequence: number;
   readonly isWrite: boolean;
-  /**
-   * For a read that waits for an earlier write of its key: the session's last sequence number at
-   * the time of the call. 0 for all other operations.
-   */
-  issuedAtSequence = 0;
-  readonly keys: readonly string[];
+  /** True for a get or a query. */
+  readonly isGet: boolean;
+  readonly allowStale: boolean;
+
+  // ---------------------------------------------------------------- its caller
+
   /** These two are as in `SubmitOptions`. */
   readonly shardHash: number | null;
   readonly signal: AbortSignal | undefined;
-  follows: PendingOperation[] | null = null;
-  earlier: PendingOperation[] | null = null;
-  /** The operations that have left the send queue until this operation is sent or settled. */
-  parked: PendingOperation[] | null = null;
-  isInFlight = false;
-  isGet = false;
-  barrierPrefix: string | undefined = undefined;
-  allowStale = false;
-  readonly timeoutMs: number;
-  /** True if the operation has the client's timeout, which may start again (`line.ts`). */
-  readonly isPatient: boolean;
+  /** Removes the listener from the caller's abort signal. */
+  unlisten: (() => void) | null = null;
   /** The call of which the operation is a step. */
   readonly whole: WholeCall | undefined;
   /** Turns the node's response into the caller's result. */
   readonly convert: (response: unknown) => unknown;
   readonly resolve: (result: unknown) => void;
   readonly reject: (reason: unknown) => void;
-  /** Infinity until the end of the event loop's iteration in which the program made the call. */
-  deadlineMs = Infinity;
-  /** When the timeout first started; Infinity until then. */
-  startedMs = Infinity;
-  /** Removes the listener from the caller's abort signal. */
-  unlisten: (() => void) | null = null;
-  /** How often the operation was sent. */
-  attempts = 0;
-  /** The number of the message that carried its last attempt. */
-  message = 0;
-  /** When that message was sent. */
-  sentMs = 0;
-  /** The size of the pipeline's operations in flight, once that message was sent. */
-  windowBytes = 0;
-  /** True if the request names an operation to follow that has ended without being sent. */
-  namesUnsent = false;
-  /** If the last attempt has no response by this time, its stream counts as dead. */
-  responseDueMs = Infinity;
-  /** While the operation is paused: when to send it again. */
-  retryAtMs = 0;
-  /** True if a failed attempt of this write may have taken effect. */
-  maybeApplied = false;
-  /**
-   * The log index that its attempts state (`log_positions.ts`); -1 until the first attempt, and
-   * after the store has refused the index.
-   */
-  since = -1;
-  /** Why the last attempt failed. */
-  error: DkvError | null = null;
   /**
    * True once the caller has a result or an error, or the operation has left for another pipeline.
    * The operation may still be in flight.
    */
   settled = false;
-  /** The length of the part at the start of `encoded` that names the operations to follow. */
-  #followedBytes = 0;
+
+  // ---------------------------------------------------------------- its order among other calls
+
+  /** As in `OrderedCall`, like `keys`, `follows` and `earlier`. */
+  readonly barrierPrefix: string | undefined;
+  readonly keys: readonly string[];
+  follows: PendingOperation[] | null = null;
+  earlier: PendingOperation[] | null = null;
+  /** The operations that have left the send queue until this operation is sent or settled. */
+  parked: PendingOperation[] | null = null;
+  /**
+   * For a read that waits for an earlier write of its key: the session's last sequence number at
+   * the time of the call. 0 for all other operations.
+   */
+  issuedAtSequence = 0;
+  /** True if the request names an operation to follow that has ended without being sent. */
+  namesUnsent = false;
+
+  // ---------------------------------------------------------------- its timeout
+
+  readonly timeoutMs: number;
+  /** True if the operation has the client's timeout, which may start again (`line.ts`). */
+  readonly isPatient: boolean;
+  /** When the timeout first started; Infinity until then. */
+  startedMs = Infinity;
+  /** Infinity until the end of the event loop's iteration in which the program made the call. */
+  deadlineMs = Infinity;
+
+  // ---------------------------------------------------------------- its last attempt
+
+  /** True from the sending of an attempt until its response, or the end of its stream. */
+  isInFlight = false;
+  /** The number of the message that carried the attempt. */
+  message = 0;
+  /** When that message was sent. */
+  sentMs = 0;
+  /** The size of the pipeline's operations in flight, once that message was sent. */
+  windowBytes = 0;
   /** How long the current attempt may take without a sign of life from the node. */
   #attemptMs = 0;
+  /** If the last attempt has no response by this time, its stream counts as dead. */
+  responseDueMs = Infinity;
+
+  // ---------------------------------------------------------------- all its attempts
+
+  /** How often the operation was sent. */
+  attempts = 0;
+  /**
+   * The log index that its attempts state (`log_positions.ts`); -1 until the first attempt, and
+   * after the store has refused the index.
+   */
+  since = -1;
+  /** True if a failed attempt of this write may have taken effect. */
+  maybeApplied = false;
+  /** Why the last attempt failed. */
+  error: DkvError | null = null;
+  /** While the operation is paused: when to send it again. */
+  retryAtMs = 0;
 
   constructor(fields: PendingFields) {
     this.encoded = fields.encoded;
     this.id = fields.id;
     this.sequence = fields.sequence;
     this.isWrite = fields.sequence > 0;
+    this.isGet = fields.isGet;
+    this.allowStale = fields.allowStale;
+    this.barrierPrefix = fields.barrierPrefix;
     this.keys = fields.keys;
     this.shardHash = fields.shardHash;
     this.signal = fields.signal;
@@ -206,16 +236,12 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     const oldHead = encodeHead(this.id, this.isWrite ? this.sequence : 0);
     const request = this.encoded.subarray(this.#followedBytes + oldHead.length);
     const head = encodeHead(fields.id, fields.sequence);
-    const copy = new PendingOperation({
+    return new PendingOperation({
       ...this,
       ...fields,
       encoded: encode(writeJoined, [head, request]),
       timeoutMs: Math.min(this.timeoutMs, this.deadlineMs - performance.now()),
     });
-    copy.barrierPrefix = this.barrierPrefix;
-    copy.isGet = this.isGet;
-    copy.allowStale = this.allowStale;
-    return copy;
   }
 
   /**
