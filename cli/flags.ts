@@ -150,7 +150,7 @@ export function parseDurationMs(text: string, name: string): number {
 }
 
 /** Formats milliseconds as {@linkcode parseDurationMs} reads them, in the largest exact unit. */
-export function durationText(ms: number): string {
+export function durationFlagText(ms: number): string {
   const [unit, unitMs] = Object.entries(UNIT_MS)
     .findLast(([, unitMs]) => ms >= unitMs && ms % unitMs === 0) ?? ["ms", 1];
   return `${ms / unitMs}${unit}`;

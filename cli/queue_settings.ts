@@ -12,7 +12,7 @@ import { ALL_MESSAGE_STATES } from "../proto/formats/queue_path.ts";
 import { UsageError } from "./exit.ts";
 import {
   defined,
-  durationText,
+  durationFlagText,
   invalid,
   number,
   parseDurationMs,
@@ -152,14 +152,16 @@ export async function showStatus(
 /** The settings under the names of their flags, and in the form that the flags take. */
 function factsOf({ isPaused, rateLimit, keep, defaults }: QueueSettings) {
   const { backoffMs, priority, timeLimitMs, keepIdMs } = defaults ?? {};
-  const time = (ms?: number) => ms === undefined ? null : durationText(ms);
+  const time = (ms?: number) => ms === undefined ? null : durationFlagText(ms);
   return {
     state: isPaused ? "paused" : "active",
     rate: rateLimit ? `${rateLimit.count}/${time(rateLimit.perMs)}` : "off",
     keep: keep
       ? `${time(keep.ageMs)}, up to ${format(keep.bytes, { binary: true })}`
       : "off",
-    backoff: backoffMs ? backoffMs.map(durationText).join() || "none" : null,
+    backoff: backoffMs
+      ? backoffMs.map(durationFlagText).join() || "none"
+      : null,
     priority: priority ?? null,
     "time-limit": time(timeLimitMs),
     "keep-id": time(keepIdMs),

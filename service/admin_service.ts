@@ -62,7 +62,7 @@ import {
   type SplitAdvice,
 } from "../cluster/placement/split_advice.ts";
 import { recentSplitError } from "../store/catalogue_splits.ts";
-import { printable } from "../store/validate.ts";
+import { printableKey } from "../store/validate.ts";
 import { type Caller, TRUSTED } from "../store/caller.ts";
 import type { Privileges } from "../store/privileges.ts";
 import { NO_OP, type Request } from "../store/command.ts";
@@ -443,7 +443,7 @@ export class AdminService {
     change: MemberChange,
     options: CallOptions,
   ): Promise<void> {
-    const action = `${change.type} member ${printable(nodeId)}`;
+    const action = `${change.type} member ${printableKey(nodeId)}`;
     const { writeId = null } = options;
     const isOver = () =>
       writeId !== null && this.#group.store.sessions.isOver(writeId);
@@ -596,7 +596,7 @@ export class AdminService {
     const key = mayRead ? advice.hotShardKey : null;
     return {
       splitAdvice: adviceText(advice, { database, shard, settings }),
-      hotShardKey: key === null ? undefined : printable(key),
+      hotShardKey: key === null ? undefined : printableKey(key),
     };
   }
 
@@ -628,7 +628,7 @@ export class AdminService {
       ? request.node
       : request.name;
     const change = (action: string, plan: () => CatalogueChange) =>
-      this.#changeCatalogue(`${action} ${printable(name)}`, options, plan);
+      this.#changeCatalogue(`${action} ${printableKey(name)}`, options, plan);
     const nodes = () => this.#options.state().nodes;
     switch (request.type) {
       case "create":
@@ -646,7 +646,7 @@ export class AdminService {
           if (place === "" || hostsAt(place, nodes()).length > 0) {
             return request;
           }
-          refuse(`The cluster has no node or zone ${printable(place)}`);
+          refuse(`The cluster has no node or zone ${printableKey(place)}`);
         });
       case "split":
         return await change("split database", () => this.#split(request))
@@ -663,7 +663,7 @@ export class AdminService {
         return await change(isDraining ? "drain node" : "use node", () => {
           const ids = nodes().map(({ host }) => nodeOfMember(host));
           if (isDraining && !ids.includes(name)) {
-            refuse(`The cluster has no node ${printable(name)}`);
+            refuse(`The cluster has no node ${printableKey(name)}`);
           }
           return { ...request, type: "drainNode" };
         });

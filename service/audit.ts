@@ -17,7 +17,7 @@ import type { Clock } from "../base/clock.ts";
 import { DkvError } from "../base/errors.ts";
 import type { LogFields } from "../base/log.ts";
 import { TokenBucket } from "../base/token_bucket.ts";
-import { printable } from "../store/validate.ts";
+import { printableKey } from "../store/validate.ts";
 import type { PlainUserChange } from "./passwords.ts";
 import { namesOf, type Requester, type RequesterNames } from "./requester.ts";
 
@@ -221,7 +221,7 @@ export function describeChange(change: PlainUserChange): string {
   const fields = "access" in change ? { ...change, ...change.access } : change;
   const names = Object.entries(fields).flatMap(([field, name]) =>
     NAMES.includes(field) && typeof name === "string"
-      ? [`${field} ${printable(name)}`]
+      ? [`${field} ${printableKey(name)}`]
       : []
   );
   return [change.type, ...names].join(" ");

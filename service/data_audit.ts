@@ -25,7 +25,7 @@ import {
   type OperationResult,
   type Result,
 } from "../store/result.ts";
-import { printable } from "../store/validate.ts";
+import { printableKey } from "../store/validate.ts";
 import {
   type Audit,
   type AuditEvent,
@@ -267,10 +267,12 @@ function describeLargest(deletes: readonly MassDelete[]): string {
 }
 
 function describe(target: Range | Index | string): string {
-  if (typeof target === "string") return printable(target);
+  if (typeof target === "string") return printableKey(target);
   if ("name" in target) {
-    return `${printable(target.name)} of ${printable(target.prefix)}`;
+    return `${printableKey(target.name)} of ${printableKey(target.prefix)}`;
   }
   const { start, end } = target;
-  return `${printable(start)} to ${end === null ? "the end" : printable(end)}`;
+  return `${printableKey(start)} to ${
+    end === null ? "the end" : printableKey(end)
+  }`;
 }

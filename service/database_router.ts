@@ -33,7 +33,7 @@ import { layoutOfDatabase } from "../store/catalogue_splits.ts";
 import { idOfDatabase, refusalOfDatabaseId } from "./database_id.ts";
 import type { Readiness } from "../base/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";
-import { printable } from "../store/validate.ts";
+import { printableKey } from "../store/validate.ts";
 import type { CallLimits } from "../base/call.ts";
 
 /** How often a request checks whether a replica can serve it. */
@@ -164,7 +164,7 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     if (isReady) throw group;
     throw new DkvError(
       "NO_LEADER",
-      `This node may not know database ${printable(name)} yet: ${reason}`,
+      `This node may not know database ${printableKey(name)} yet: ${reason}`,
     );
   }
 
@@ -173,7 +173,7 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     const group = this.groupOf(name);
     const service = this.#services.get(group);
     if (service !== undefined) return service;
-    const database = printable(name);
+    const database = printableKey(name);
     const isPlacedHere = this.#isPlacedHere(group);
     const lack = isPlacedHere ? "hasn't opened its replica" : "has no replica";
     throw new DkvError(
@@ -287,14 +287,16 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     const { nodeId: ownId } = this.#options;
     if (nodeId === ownId) return null;
     if (hop !== null) {
-      const text = `${ownId} responds at the address of ${printable(nodeId)}`;
+      const text = `${ownId} responds at the address of ${
+        printableKey(nodeId)
+      }`;
       throw new DkvError("UNREACHABLE", text);
     }
     const target = this.#target(nodeId, { group: DEFAULT, hop: null });
     if (target !== null) return target;
     throw new DkvError(
       "UNREACHABLE",
-      `The cluster has no node ${printable(nodeId)}`,
+      `The cluster has no node ${printableKey(nodeId)}`,
       { advice: "pass the id of a member, as `dkv status` shows it" },
     );
   }
@@ -436,7 +438,7 @@ function groupOf(
   const shardName = parseShardName(name);
   const database = catalogue.database(shardName.database);
   if (database === null) {
-    const text = `Database not found: ${printable(shardName.database)}`;
+    const text = `Database not found: ${printableKey(shardName.database)}`;
     return new DkvError("DATABASE_NOT_FOUND", text);
   }
   return refusalOfShardName(database, shardName) ??

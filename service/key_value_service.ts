@@ -26,7 +26,7 @@ import {
 import { checkDirections } from "../store/operations/change_indexes.ts";
 import { checkTimeZones } from "../store/operations/queue.ts";
 import { refusalOfLongKey } from "../store/key_limit.ts";
-import { checkWrite, printable } from "../store/validate.ts";
+import { checkWrite, printableKey } from "../store/validate.ts";
 import type { Settings } from "../base/config.ts";
 import type { TimeZones } from "../base/time_zone.ts";
 import { attemptText, DkvError } from "../base/errors.ts";
@@ -545,7 +545,7 @@ function checkOneShardKey(range: Range): void {
   throw new DkvError(
     "CROSS_SHARD",
     `An index is in one shard, but the keys that begin with ${
-      printable(range.start)
+      printableKey(range.start)
     } can have different shard keys`,
   );
 }

@@ -16,7 +16,7 @@ import type { MemberId } from "../replicate/message.ts";
 import type { ReplicaStatus } from "../replicate/status.ts";
 import type { Store } from "../store.ts";
 import type { Request } from "../store/command.ts";
-import { printable } from "../store/validate.ts";
+import { printableKey } from "../store/validate.ts";
 import type { Admission, CallOptions } from "./admission.ts";
 import type { Audit } from "./audit.ts";
 import { waitAt } from "./gate.ts";
@@ -93,7 +93,7 @@ export class ReplicaMaintenance {
 
   /** Transfers leadership to a node, or to any if `nodeId` is empty. Returns the new leader. */
   transferLeadership(nodeId: string, options: CallOptions): Promise<string> {
-    const to = nodeId === "" ? "any node" : printable(nodeId);
+    const to = nodeId === "" ? "any node" : printableKey(nodeId);
     const run = () => this.#transfer(nodeId, options);
     return this.#options.audit.run(
       `transfer the leadership to ${to}`,
@@ -114,7 +114,7 @@ export class ReplicaMaintenance {
       ? null
       : configuration.voters.find((member) => nodeOfMember(member) === nodeId);
     if (target === undefined) {
-      refuse(`${printable(nodeId)} cannot lead: it is not a voter`);
+      refuse(`${printableKey(nodeId)} cannot lead: it is not a voter`);
     }
     if (target === null && configuration.voters.length < 2) {
       refuse("Leadership cannot be transferred: there is no other voter");

@@ -18,7 +18,7 @@ import type { Request } from "./command.ts";
 import { type Access, findIn, type Footprint } from "./footprint.ts";
 import type { Key } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
-import { printable } from "./validate.ts";
+import { printableKey } from "./validate.ts";
 
 /** Returns KEY_TOO_LARGE if any branch of a request stores a key above the limit, or null. */
 export function refusalOfLongKey(
@@ -34,7 +34,7 @@ export function refusalOfLongKey(
   if (key === null) return null;
   return errorResult(
     "KEY_TOO_LARGE",
-    `The key ${printable(key)} is too large: ${key.length} bytes, ` +
+    `The key ${printableKey(key)} is too large: ${key.length} bytes, ` +
       `at most ${LIMITS.keyBytesMax} (keyBytesMax)`,
   );
 }

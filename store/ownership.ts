@@ -34,7 +34,7 @@ import {
   someOf,
 } from "./footprint.ts";
 import { type Leases, unknownLease } from "./leases.ts";
-import { printable } from "./validate.ts";
+import { printableKey } from "./validate.ts";
 import { isOneKey, type Key } from "./range.ts";
 import type { Range } from "../proto/generated/kvstore.ts";
 import { errorOfResult, type ErrorResult, errorResult } from "./result.ts";
@@ -188,7 +188,7 @@ export class Ownership {
     return errorResult(
       "CROSS_SHARD",
       `A transaction must have one shard key, but its range from ${
-        printable(range.start)
+        printableKey(range.start)
       } can have several`,
     );
   };
@@ -200,7 +200,7 @@ export class Ownership {
     return position === this.#commonPosition ? null : errorResult(
       "CROSS_SHARD",
       `The key ${
-        printable(key)
+        printableKey(key)
       } has another shard key than the earlier keys of the request`,
     );
   }
@@ -354,7 +354,7 @@ function checkKey(key: Key | undefined, owned: ShardRange): ErrorResult | null {
   if (key === undefined || hasAllKeys(owned)) return null;
   const position = positionOfLatin1(key, owned.base);
   if (contains(owned, position) || isInEveryShard(key)) return null;
-  const text = `The key ${printable(key)} is not in this shard`;
+  const text = `The key ${printableKey(key)} is not in this shard`;
   return { ...errorResult("WRONG_SHARD", text), foreignPosition: position };
 }
 

@@ -74,7 +74,7 @@ function checkWritable(key: Key): void {
   throw new DkvError(
     "MALFORMED",
     `Keys that begin with ${BOOKKEEPING.length} bytes 0xff are reserved for queues and locks: ${
-      printable(key)
+      printableKey(key)
     }`,
   );
 }
@@ -84,7 +84,7 @@ function refusePlaceholder(key: Key): void {
   if (!isDeclaration(pathOf(key))) return;
   throw new DkvError(
     "MALFORMED",
-    `The key ${printable(key)} begins with the placeholder for all tenants`,
+    `The key ${printableKey(key)} begins with the placeholder for all tenants`,
   );
 }
 
@@ -174,7 +174,7 @@ export function refuseReadOptions(
 }
 
 /** Quotes a key for a message: escapes all but printable ASCII, and cuts long keys. */
-export function printable(key: Key): string {
+export function printableKey(key: Key): string {
   const shown = key.slice(0, 40).replace(
     /[^\x20-\x7e]/g,
     (unit) => `\\x${unit.charCodeAt(0).toString(16).padStart(2, "0")}`,

@@ -201,7 +201,7 @@ async function list(client: Client, name: string, cli: Cli): Promise<void> {
     shard.leader || "none",
     shard.nodes.join(", "),
     `${shard.loadPercent} %`,
-    ifKnown([shard], sizeText(shard.bytes)),
+    ifKnown([shard], sizeCell(shard.bytes)),
     troubleOf([shard]) ??
       (at === found.splittingShard
         ? "splitting"
@@ -245,7 +245,7 @@ export function spaceNotesOf({ name, history }: DatabaseInfo): string[] {
       ageText(hold.ageMs)
     }: user ${escaped(hold.user)} at ${escaped(hold.address)}`,
     jobBytes >= MIB &&
-    `finished jobs take ${sizeText(jobBytes)} besides its size, as results ` +
+    `finished jobs take ${sizeCell(jobBytes)} besides its size, as results ` +
       "and as a log for backups. The space returns by itself",
   ].flatMap((line) => line ? [`${name}: ${line}`] : []);
 }
@@ -281,9 +281,9 @@ function databaseTable(databases: readonly DatabaseInfo[]): string[] {
       shards.length === 0 ? "all" : nodesText(shards),
       ifKnown(shards, keys),
       ...hasMessages ? [ifKnown(shards, messages)] : [],
-      ...shards.length === 0 ? ["", sizeText(quotaBytes)] : [
+      ...shards.length === 0 ? ["", sizeCell(quotaBytes)] : [
         `${sum(shards.map(({ loadPercent }) => loadPercent))} %`,
-        ifKnown(shards, sizeText(sum(shards.map(({ bytes }) => bytes)))),
+        ifKnown(shards, sizeCell(sum(shards.map(({ bytes }) => bytes)))),
       ],
       history ? historyText(history) : "",
       String(shards.filter(({ isMoving }) => isMoving).length),
@@ -304,7 +304,7 @@ function ifKnown(
   return shards.some(({ lacksMajority }) => lacksMajority) ? "?" : `${figure}`;
 }
 
-function sizeText(bytes: number | undefined): string {
+function sizeCell(bytes: number | undefined): string {
   return bytes === undefined ? "" : format(bytes, { binary: true });
 }
 
@@ -312,7 +312,7 @@ function sizeText(bytes: number | undefined): string {
 export function historyText(
   { reachMs, bytes }: NonNullable<DatabaseInfo["history"]>,
 ): string {
-  return `${ageText(reachMs)}, ${sizeText(bytes)}`;
+  return `${ageText(reachMs)}, ${sizeCell(bytes)}`;
 }
 
 function ageText(ageMs: number): string {

@@ -23,7 +23,7 @@ import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { v8Text } from "../denokv_text.ts";
 import { notFound, UsageError } from "../exit.ts";
-import { choice, durationText, number, text, toggle } from "../flags.ts";
+import { choice, durationFlagText, number, text, toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
 import { listBacklogs, listQueues } from "../queue_list.ts";
 import {
@@ -276,8 +276,8 @@ async function show(
     ...{ id, state, attempts, priority, orderingKey, holder },
     enqueued: formatTime(message.enqueuedAtMs),
     [time]: formatTime(message.dueAtMs),
-    waited: waitedMs === null ? null : durationText(waitedMs),
-    ran: ranMs === null ? null : durationText(ranMs),
+    waited: waitedMs === null ? null : durationFlagText(waitedMs),
+    ran: ranMs === null ? null : durationFlagText(ranMs),
     value: valueText(queue, message),
     progress: progress && printable(progress),
     result: result && printable(result),

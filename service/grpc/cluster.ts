@@ -12,7 +12,7 @@ import {
 } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { isName, LIMITS } from "../../base/limits.ts";
-import { printable } from "../../store/validate.ts";
+import { printableKey } from "../../store/validate.ts";
 import type { CallOptions } from "../admission.ts";
 import { encode, NO_BYTES, Reader } from "../../base/protobuf.ts";
 import {
@@ -246,7 +246,7 @@ function checkId(nodeId: string): void {
   if (isName(nodeId)) return;
   const rule =
     `use 1 to ${max} of a-z 0-9 . _ - and start with a letter or a digit`;
-  refuse(`${printable(nodeId)} is not a valid id: ${rule}`);
+  refuse(`${printableKey(nodeId)} is not a valid id: ${rule}`);
 }
 
 /** The options of `dkv node` for the parts of the configuration that all nodes have in common. */

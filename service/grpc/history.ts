@@ -21,7 +21,11 @@ import type { Steps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
 import { findMoment } from "../../cluster/backup/moment.ts";
 import { startOfHistory } from "../../cluster/group/compaction.ts";
-import { checkCount, checkRevision, printable } from "../../store/validate.ts";
+import {
+  checkCount,
+  checkRevision,
+  printableKey,
+} from "../../store/validate.ts";
 import {
   encodeCommand,
   type Request,
@@ -424,7 +428,9 @@ function differencesOfKeys(
     !isWithin(range, key) || isBookkeeping(key)
   );
   if (outside !== undefined) {
-    const text = `The key ${printable(outside)} is outside the revert's range`;
+    const text = `The key ${
+      printableKey(outside)
+    } is outside the revert's range`;
     throw new DkvError("MALFORMED", text);
   }
   // A difference has two values, and only the old value goes into the request.

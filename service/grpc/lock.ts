@@ -18,7 +18,7 @@ import type {
   LockRequest,
   LockResponse,
 } from "../../proto/generated/kvstore.ts";
-import { checkLease, printable } from "../../store/validate.ts";
+import { checkLease, printableKey } from "../../store/validate.ts";
 import { enter, waitUntilFirst } from "../locks.ts";
 import {
   type Context,
@@ -34,9 +34,9 @@ export async function serveLock(
   const { name, lease } = request;
   checkLease(lease);
   if (name.includes(NAME_END)) {
-    const text = `The name of a lock must not contain ${printable(NAME_END)}: ${
-      printable(name)
-    }`;
+    const text = `The name of a lock must not contain ${
+      printableKey(NAME_END)
+    }: ${printableKey(name)}`;
     throw new DkvError("MALFORMED", text);
   }
   const client = {
@@ -61,7 +61,7 @@ export async function serveLock(
     return { isHeld: end === "first", key, revision, ahead: place.ahead };
   }
   const text = `The place in the queue for ${
-    printable(name)
+    printableKey(name)
   } was lost with lease ${lease}`;
   throw new DkvError("LEASE_NOT_FOUND", text);
 }

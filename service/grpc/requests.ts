@@ -19,7 +19,7 @@ import type { AtomicWriteRequest, Request } from "../../store/command.ts";
 import type { Range, WriteId } from "../../proto/generated/kvstore.ts";
 import { accessesOf, rangeOfAccess } from "../../store/footprint.ts";
 import { commandOf } from "../../store/operations/table.ts";
-import { printable } from "../../store/validate.ts";
+import { printableKey } from "../../store/validate.ts";
 import { SEQUENCE_MAX } from "../../store/sessions.ts";
 import type { ServerCall } from "../server/server_call.ts";
 
@@ -36,8 +36,8 @@ export function checkRange(range: Range): Range {
   if (end === null || end > start) return range;
   throw new DkvError(
     "RANGE_INVERTED",
-    `The range is empty: its end ${printable(end)} is not after its start ${
-      printable(start)
+    `The range is empty: its end ${printableKey(end)} is not after its start ${
+      printableKey(start)
     }`,
   );
 }
@@ -156,7 +156,9 @@ function toMutation(mutation: api.AtomicMutation, nowMs: number): Mutation {
   const { kind: type, key, encoding, ttlMs } = mutation;
   if (type === "delete") return { type, key };
   if (encoding !== "v8" && encoding !== "u64" && encoding !== "bytes") {
-    const text = `A mutation has an unknown encoding: ${printable(encoding)}`;
+    const text = `A mutation has an unknown encoding: ${
+      printableKey(encoding)
+    }`;
     throw new DkvError("MALFORMED", text);
   }
   const value = { encoding, data: mutation.value } as const;
@@ -174,7 +176,7 @@ function toMutation(mutation: api.AtomicMutation, nowMs: number): Mutation {
     case "max":
       return { type, key, value };
     default: {
-      const text = `A mutation has an unknown kind: ${printable(type)}`;
+      const text = `A mutation has an unknown kind: ${printableKey(type)}`;
       throw new DkvError("MALFORMED", text);
     }
   }

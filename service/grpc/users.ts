@@ -17,7 +17,7 @@ import { fromName, toName } from "../names.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
 import type { AdminService } from "../admin_service.ts";
 import { checkRange } from "./requests.ts";
-import { printable } from "../../store/validate.ts";
+import { printableKey } from "../../store/validate.ts";
 
 const CHANGE_USERS = { type: "administer", action: "change users" } as const;
 /** As in etcd, this end of a permission's range means that the range has no upper bound. */
@@ -117,7 +117,7 @@ async function addTokenUser(
   await admin.users(CHANGE_USERS, options);
   const found = admin.catalogue.database(database);
   if (found === null) {
-    const text = `Database not found: ${printable(database)}`;
+    const text = `Database not found: ${printableKey(database)}`;
     const advice = "Create it with: dkv database create NAME";
     throw new DkvError("DATABASE_NOT_FOUND", `${text}. ${advice}`);
   }

@@ -44,7 +44,7 @@ import { type Key, rangeOf } from "../range.ts";
 import { type ErrorResult, errorResult, isErrorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
 import { ENQUEUE } from "./queue.ts";
-import { checkCount, checkKey, printable } from "../validate.ts";
+import { checkCount, checkKey, printableKey } from "../validate.ts";
 
 /** The value and the expiry that a key of Deno KV has after the mutations so far. */
 interface PendingValue {
@@ -90,7 +90,7 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
     const refuse = (text: string) => new DkvError("MALFORMED", text);
     if (!/^[^/]{1,255}$/.test(database)) {
       throw refuse(
-        `No database of Deno KV has the name ${printable(database)}`,
+        `No database of Deno KV has the name ${printableKey(database)}`,
       );
     }
     for (const { key, versionstamp: { length } } of checks) {

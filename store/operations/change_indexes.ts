@@ -26,7 +26,7 @@ import { describeIndex } from "../indexes/entries.ts";
 import { errorResult, isErrorResult } from "../result.ts";
 import { IndexReader } from "../indexes/index_reader.ts";
 import { prefixRange } from "../indexes/layout.ts";
-import { printable } from "../validate.ts";
+import { printableKey } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
 
 export const CREATE_INDEXES: CommandDefinition<
@@ -146,7 +146,7 @@ export function checkRequiredIndexes(
     // Otherwise, a user could probe for the indexes of other users' keys.
     if (key.startsWith(index.prefix)) continue;
     throw invalid(
-      `The ${describeIndex(index)} doesn't cover the key ${printable(key)}`,
+      `The ${describeIndex(index)} doesn't cover the key ${printableKey(key)}`,
     );
   }
 }

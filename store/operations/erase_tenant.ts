@@ -16,7 +16,7 @@ import { all } from "../footprint.ts";
 import { prefixRange } from "../indexes/layout.ts";
 import type { Key } from "../range.ts";
 import { ERASE_PHASES, type Erased, type StateKind } from "../state_kind.ts";
-import { printable, refuseWriteId } from "../validate.ts";
+import { printableKey, refuseWriteId } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
 
 export const ERASE_TENANT: CommandDefinition<
@@ -32,7 +32,7 @@ export const ERASE_TENANT: CommandDefinition<
     throw new DkvError(
       "MALFORMED",
       `A tenant is text without "/", and not empty, unlike ${
-        printable(request.tenant)
+        printableKey(request.tenant)
       }`,
     );
   },

@@ -39,7 +39,7 @@ import { type ErrorResult, errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
 import { isSteps, mapSteps } from "../maybe_steps.ts";
 import { GRANT } from "./grant.ts";
-import { checkCount, checkLease, printable } from "../validate.ts";
+import { checkCount, checkLease, printableKey } from "../validate.ts";
 
 type QueueAccess = Extract<Access, { type: "useQueue" }>;
 
@@ -74,7 +74,7 @@ export function checkQueue(queue: Key): void {
   if (isDeclaration(queue) && queuePartsOf(queue)?.prefix !== EVERY_TENANT) {
     throw malformed(
       `In a declaration, queue:NAME/ must follow the placeholder, unlike in ${
-        printable(queue)
+        printableKey(queue)
       }`,
     );
   }
@@ -86,7 +86,7 @@ export function checkQueue(queue: Key): void {
   }
   throw malformed(
     `A queue must end in queue:NAME/ and have no zero byte after a slash, unlike ${
-      printable(queue)
+      printableKey(queue)
     }`,
   );
 }
@@ -132,7 +132,7 @@ function checkSize(
 
 function notHeld({ id }: { id: string }): ErrorResult {
   const text = `The listener doesn't hold the message ${
-    printable(id)
+    printableKey(id)
   } any more. ${NOTHING_CHANGED}`;
   return errorResult("MESSAGE_NOT_HELD", text);
 }
@@ -421,7 +421,7 @@ export const CONFIGURE_QUEUE: OperationDefinition<api.ConfigureQueueRequest> = {
     const { queues } = execution;
     if (queues.writer.isFull && queues.needsRoomFor(request)) {
       const text = `The disk or the quota is full, so the queue ${
-        printable(shownPath(request.queue))
+        printableKey(shownPath(request.queue))
       } can't get new settings`;
       return errorResult("QUOTA_EXCEEDED", text);
     }
@@ -460,7 +460,7 @@ export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
   apply(request, execution) {
     if (request.action === "runSchedule" && execution.queues.writer.isFull) {
       const text = `The disk or the quota is full, so the schedule ${
-        printable(request.id)
+        printableKey(request.id)
       } can't run now`;
       return errorResult("QUOTA_EXCEEDED", text);
     }

@@ -9,7 +9,7 @@ import type { RenameRequest } from "../../proto/generated/kvstore.ts";
 import { rangeOf } from "../range.ts";
 import { errorResult, isErrorResult } from "../result.ts";
 import type { OperationDefinition } from "./definition.ts";
-import { checkKey, printable } from "../validate.ts";
+import { checkKey, printableKey } from "../validate.ts";
 
 export const RENAME: OperationDefinition<RenameRequest> = {
   check({ from, to }) {
@@ -29,7 +29,10 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     const { mvcc, revision } = execution;
     const record = mvcc.find(from);
     if (record === undefined) {
-      return errorResult("KEY_NOT_FOUND", `Key not found: ${printable(from)}`);
+      return errorResult(
+        "KEY_NOT_FOUND",
+        `Key not found: ${printableKey(from)}`,
+      );
     }
     const value = execution.readValue(record);
     if (isErrorResult(value)) return value;

@@ -51,7 +51,7 @@ import { REVOKE } from "./revoke.ts";
 import { SPLIT, TRIM_SHARD } from "./split.ts";
 import { atRevision, defineTransact } from "./transact.ts";
 import { defineUndo } from "./undo.ts";
-import { printable } from "../validate.ts";
+import { printableKey } from "../validate.ts";
 
 /** The operations that a transaction can contain. */
 export const OPERATIONS: {
@@ -157,7 +157,7 @@ export function checkRequest(
   const twice = findDuplicateWrite(footprint);
   if (twice === null) return footprint;
   const text = `The key ${
-    printable(twice)
+    printableKey(twice)
   } is changed twice in one transaction`;
   throw new DkvError("DUPLICATE_KEY", text);
 }

@@ -29,7 +29,7 @@ import { isSteps } from "../maybe_steps.ts";
 import type { StoreParts } from "../parts.ts";
 import { type Content, isSame, type Key, rangeOf } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
-import { checkRevision, printable } from "../validate.ts";
+import { checkRevision, printableKey } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
 
 /** Makes the command `undo` from the command `transact`, which makes the changes. */
@@ -152,7 +152,7 @@ function refused(
   { key, obstacle }: { key: Key; obstacle: string },
 ): ErrorResult {
   const text = `Cannot undo revision ${revision}: the key ${
-    printable(key)
+    printableKey(key)
   } ${obstacle}`;
   return errorResult("UNDO_REFUSED", text);
 }

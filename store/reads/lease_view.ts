@@ -19,7 +19,7 @@ import type { Store } from "../../store.ts";
 import type { Access } from "../footprint.ts";
 import type { LeasedPage } from "../key_index/leased_keys.ts";
 import { isQueueKey } from "../queues/keys.ts";
-import { printable } from "../validate.ts";
+import { printableKey } from "../validate.ts";
 import { type Key, NO_END } from "../range.ts";
 
 export type LeaseSource = Pick<
@@ -96,7 +96,10 @@ export class LeaseView {
     const store = this.#source();
     const lease = store.timers.leaseOfKey(key);
     if (lease === null || deadlineOf(lease) <= store.expiry.untilMs) {
-      throw new DkvError("KEY_NOT_FOUND", `Key not found: ${printable(key)}`);
+      throw new DkvError(
+        "KEY_NOT_FOUND",
+        `Key not found: ${printableKey(key)}`,
+      );
     }
     return this.find(lease) ?? { lease, ttlMs: 0, remainingMs: 0 };
   }
