@@ -117,8 +117,8 @@ export function parseRecord(
     if (Number.isSafeInteger(revision)) return { revision: Number(revision) };
     throw new CommandError("revision is not an integer");
   }
-  const key = bytesOf(fields as Record<string, unknown>, "key");
-  const value = bytesOf(fields as Record<string, unknown>, "value");
+  const key = readBytesField(fields as Record<string, unknown>, "key");
+  const value = readBytesField(fields as Record<string, unknown>, "value");
   if (key.length === 0) throw new CommandError("key is empty");
   for (const [name, { length }] of Object.entries({ key, value })) {
     if (length <= LIMITS.valueBytesMax) continue;
@@ -136,7 +136,10 @@ export function parseRecord(
   return { key, value, expiresAtMs };
 }
 
-function bytesOf(fields: Record<string, unknown>, name: string): Uint8Array {
+function readBytesField(
+  fields: Record<string, unknown>,
+  name: string,
+): Uint8Array {
   const { [name]: text, [`${name}Base64`]: base64 } = fields;
   if (text !== undefined && base64 !== undefined) {
     throw new CommandError(`has both ${name} and ${name}Base64`);

@@ -150,7 +150,7 @@ export function resultBytes(result: Result | OperationResult): number {
     return result.indexes.reduce((sum, info) => sum + infoBytes(info), 0);
   }
   return Object.values(result).reduce<number>(
-    (sum, field) => sum + bytesOf(field),
+    (sum, field) => sum + fieldBytes(field),
     0,
   );
 }
@@ -167,11 +167,11 @@ function infoBytes({ index, error }: api.IndexInfo): number {
     fields.join().length + errorBytes;
 }
 
-function bytesOf(part: unknown): number {
+function fieldBytes(part: unknown): number {
   if (typeof part !== "object" || part === null) return 0;
   if (part instanceof Uint8Array) return part.length;
   if (Array.isArray(part)) {
-    return part.reduce((sum, item) => sum + bytesOf(item), 0);
+    return part.reduce((sum, item) => sum + fieldBytes(item), 0);
   }
   if (isEntry(part)) return entryBytes(part);
   return "type" in part

@@ -157,7 +157,10 @@ export class DkvSaver extends BaseCheckpointSaver {
         yield await this.#tupleOf(thread.found.get(key)!, thread.parts);
         if (--limit <= 0) return;
       }
-      const bytes = threads.reduce((sum, { parts }) => sum + bytesOf(parts), 0);
+      const bytes = threads.reduce(
+        (sum, { parts }) => sum + partsBytes(parts),
+        0,
+      );
       const factor = Math.min(BATCH.factor, BATCH.bytes / bytes);
       size = Math.min(BATCH.max, Math.ceil(size * factor));
     }
@@ -381,7 +384,7 @@ async function partsOf(checkpoints: readonly Saved[], tx: Tx): Promise<Parts> {
   return { values, writes };
 }
 
-function bytesOf({ values, writes }: Parts): number {
+function partsBytes({ values, writes }: Parts): number {
   return [...values.values(), ...writes.values()].flat()
     .reduce((sum, { value }) => sum + value.length, 0);
 }

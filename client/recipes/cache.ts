@@ -27,7 +27,7 @@ import {
   checkOptions,
 } from "../calls/arguments.ts";
 import { coarseElapsedMs, skippedMs } from "../transport/elapsed_time.ts";
-import { bytesOf, type CacheOptions, Feeds } from "./feed.ts";
+import { type CacheOptions, copiedKeyBytes, Feeds } from "./feed.ts";
 import { type Key, keyOf, nameOf, toBytes } from "../calls/keys.ts";
 import type { Requests } from "../keys/requests.ts";
 import { Entry } from "../calls/result.ts";
@@ -408,7 +408,7 @@ export class Cache implements Disposable {
 
   /** Counts the new size of a slot, and evicts slots until all fit. */
   #resize(name: string, slot: Slot): void {
-    const bytes = bytesOf(name, slot.entry);
+    const bytes = copiedKeyBytes(name, slot.entry);
     if (bytes > this.#bytesMax) return this.#drop(name);
     this.#bytes += bytes - slot.bytes;
     slot.bytes = bytes;

@@ -497,6 +497,9 @@ export class Feed {
 }
 
 /** Approximate memory of a key in a copy. @internal */
-export function bytesOf(name: string, entry: Entry | null | undefined): number {
+export function copiedKeyBytes(
+  name: string,
+  entry: Entry | null | undefined,
+): number {
   return 600 + 3 * name.length + (entry?.value.length ?? 0);
 }

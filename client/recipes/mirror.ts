@@ -22,8 +22,8 @@ import { elapsedMs } from "../transport/elapsed_time.ts";
 import { isOutage } from "../transport/retry.ts";
 import { ExpiringKeys } from "./expiring_keys.ts";
 import {
-  bytesOf,
   type CacheOptions,
+  copiedKeyBytes,
   type Copy,
   type Feed,
   Feeds,
@@ -203,7 +203,7 @@ export class Mirror implements Disposable {
     let bytes = 0;
     for await (const entry of list(feed.shard.endpoints, options)) {
       entries.push(entry);
-      this.#checkSize(bytes += bytesOf(nameOf(entry.keyBytes), entry));
+      this.#checkSize(bytes += copiedKeyBytes(nameOf(entry.keyBytes), entry));
       const checked = this.#feeds.copy.check?.(entry);
       if (checked !== undefined) await checked;
     }
@@ -237,11 +237,11 @@ export class Mirror implements Disposable {
 
   #set(name: string, item: { entry: Entry; feed: Feed } | null): void {
     const old = this.#items.get(name);
-    if (old !== undefined) this.#bytes -= bytesOf(name, old.entry);
+    if (old !== undefined) this.#bytes -= copiedKeyBytes(name, old.entry);
     this.#expiring.delete(name);
     this.#unverified.delete(name);
     if (item === null) return this.#items.delete(name);
-    this.#bytes += bytesOf(name, item.entry);
+    this.#bytes += copiedKeyBytes(name, item.entry);
     this.#items.set(name, item);
     if (item.entry.expiresAtMs === null) return;
     this.#expiring.set(name, item.entry.expiresAtMs);

@@ -122,16 +122,22 @@ export class ForwardedProposals {
     this.#isOwnFirst = !this.#isOwnFirst;
     if (this.#isOwnFirst) {
       const own = proposals.next(bytesMax);
-      return { own, forwarded: oldest(this.#queue, bytesMax - bytesOf(own)) };
+      return {
+        own,
+        forwarded: oldest(this.#queue, bytesMax - proposalsBytes(own)),
+      };
     }
     const forwarded = oldest(this.#queue, bytesMax);
-    return { own: proposals.next(bytesMax - bytesOf(forwarded)), forwarded };
+    return {
+      own: proposals.next(bytesMax - proposalsBytes(forwarded)),
+      forwarded,
+    };
   }
 
   /** Removes the proposals that {@linkcode nextWith} returned, once they are in the log. */
   remove(proposals: readonly ForwardedCommand[]): void {
     this.#queue = this.#queue.slice(proposals.length);
-    this.#bytes.release(bytesOf(proposals));
+    this.#bytes.release(proposalsBytes(proposals));
   }
 
   /** Call when the leadership ends. Drops the queued proposals, and returns their bytes. */
@@ -183,6 +189,8 @@ export function refusalError(code: RefusalCode): DkvError {
   }
 }
 
-function bytesOf(proposals: readonly { readonly data: Uint8Array }[]): number {
+function proposalsBytes(
+  proposals: readonly { readonly data: Uint8Array }[],
+): number {
   return proposals.reduce((sum, { data }) => sum + data.length, 0);
 }

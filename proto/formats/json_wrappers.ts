@@ -45,7 +45,7 @@ const READERS = new Map<string | undefined, (content: unknown) => Unwrapped>([
   ["$numberLong", int64Of],
   ["$bigint", bigintOf],
   ["$date", dateOf],
-  ["$binary", bytesOf],
+  ["$binary", unwrapBinary],
 ]);
 
 const INTEGER = /^-?\d+$/;
@@ -175,7 +175,7 @@ function digitsAt(text: string, start: number, length: number): number {
   return number;
 }
 
-function bytesOf(content: unknown): Uint8Array | undefined {
+function unwrapBinary(content: unknown): Uint8Array | undefined {
   const [base64, subtype] = pairOf(content, ["base64", "subType"]);
   if (subtype !== "00" || !isBase64(base64)) return undefined;
   const binary = atob(base64);

@@ -59,8 +59,11 @@ export async function compareBytes(
   await using toDkv = new Proxy(cluster.address("node1"));
   await using toPostgres = new Proxy(postgres.address);
   await using client = await connect(toDkv.address, { timeoutMs: 60_000 });
-  const ours = await bytesOf(await adapterOf(client), toDkv);
-  const theirs = await bytesOf(postgres.poolAt(toPostgres.address), toPostgres);
+  const ours = await measureReceivedBytes(await adapterOf(client), toDkv);
+  const theirs = await measureReceivedBytes(
+    postgres.poolAt(toPostgres.address),
+    toPostgres,
+  );
   const rows = Array.from(ours, ([name, dkv]) => {
     const other = theirs.get(name)!;
     return {
@@ -142,7 +145,7 @@ function rowsOf(n: number): ReturnType<Data["rowsOf"]> {
 }
 
 /** Makes all requests, and returns the bytes that each has received through a proxy. */
-async function bytesOf(
+async function measureReceivedBytes(
   database: unknown,
   proxy: Proxy,
 ): Promise<Map<string, number>> {

@@ -34,14 +34,14 @@ const KEY_CHARACTERS_MAX = 300;
 const PREVIEW_CHARACTERS_MAX = 100;
 
 /** The UTF-8 bytes of what a user has typed. */
-export function bytesOf(text: string): Bytes {
+export function utf8BytesOf(text: string): Bytes {
   return toLatin1(new TextEncoder().encode(text));
 }
 
 /** The key or prefix that a user has typed; undefined if it is empty. */
 export function keyOf(text: string): Bytes | undefined {
   const denoKv = parseDenoKvText(text);
-  return denoKv === null ? bytesOf(text) || undefined : toLatin1(denoKv);
+  return denoKv === null ? utf8BytesOf(text) || undefined : toLatin1(denoKv);
 }
 
 /** Bytes in one line, with escapes. */
@@ -112,7 +112,7 @@ export function keyWord(key: Bytes): string {
   const text = keyText(key);
   const isExact = denoKvParts(key).length > 0
     ? text.endsWith("]")
-    : bytesOf(text) === key;
+    : utf8BytesOf(text) === key;
   return isExact ? text : "KEY";
 }
 

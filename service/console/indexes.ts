@@ -29,7 +29,13 @@ import {
 } from "../../proto/formats/tenant.ts";
 import { type Action, actionButton, type Answers } from "./action.ts";
 import { type Bytes, node } from "./api.ts";
-import { bytesOf, indexCommand, keyText, keyView, lineOf } from "./display.ts";
+import {
+  indexCommand,
+  keyText,
+  keyView,
+  lineOf,
+  utf8BytesOf,
+} from "./display.ts";
 import {
   fromDefinition,
   type Index,
@@ -71,7 +77,7 @@ export type ListedIndex = IndexInfo & { readonly index: Index };
 function idOf(index: Index): Bytes {
   const { prefix, name, fields, unique } = index;
   const parts = [name, fields, unique, ...optionTexts(index)];
-  return prefix + bytesOf(JSON.stringify(parts));
+  return prefix + utf8BytesOf(JSON.stringify(parts));
 }
 
 /** The URL of a new query of the index with this id; without an id, of the open folder. */
@@ -230,7 +236,7 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
     );
   const indexOf = (answer: Answers): Index => ({
     prefix: (answer("In every tenant") === "yes" ? EVERY_TENANT : "") +
-      bytesOf(answer("Prefix")),
+      utf8BytesOf(answer("Prefix")),
     name: answer("Name"),
     fields: typedFields(answer("Fields") || answer("Name")).map(parseField),
     unique: answer("Unique") === "yes",
@@ -245,7 +251,7 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
     questions: [
       {
         name: "Prefix",
-        value: bytesOf(shown) === prefix ? shown : "",
+        value: utf8BytesOf(shown) === prefix ? shown : "",
         isOptional: true,
       },
       { name: "Name" },

@@ -27,7 +27,6 @@ import {
   toShown,
 } from "./api.ts";
 import {
-  bytesOf,
   commandText,
   expiryText,
   keyField,
@@ -36,6 +35,7 @@ import {
   keyView,
   keyWord,
   lineOf,
+  utf8BytesOf,
 } from "./display.ts";
 import {
   FilterLinks,
@@ -474,7 +474,7 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
     title: "New key",
     verb: "Create",
     questions: [
-      { name: "Key", value: bytesOf(shown) === prefix ? shown : "" },
+      { name: "Key", value: utf8BytesOf(shown) === prefix ? shown : "" },
       { name: "Value", kind: "lines", isOptional: true },
       TTL,
     ],
@@ -492,7 +492,7 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
         database: database.name,
         refusal: "This key already exists. Select it to edit its value.",
       });
-      location.assign(selectionHref("key", bytesOf(key)));
+      location.assign(selectionHref("key", utf8BytesOf(key)));
     },
   };
 }
@@ -544,7 +544,8 @@ function renameAction(
       commandText("rename", [keyWord(key), answer(name)], { database }),
     async run(answer) {
       const isDenoKv = denoKvParts(key).length > 0;
-      const newKey = isDenoKv && keyOf(answer(name)) || bytesOf(answer(name));
+      const newKey = isDenoKv && keyOf(answer(name)) ||
+        utf8BytesOf(answer(name));
       const [from, to] = [fromLatin1(key), fromLatin1(newKey)];
       await writeIf({
         compares: [{ key: from, modRevision }, { key: to, version: 0 }],

@@ -11,7 +11,7 @@ import type { ListedQueue } from "../../client/admin/queue_overview.ts";
 import type { QueueMessage } from "../../client/operations/queue_message.ts";
 import { DENO_KV_QUEUE, shownQueue } from "../../proto/formats/queue_path.ts";
 import type { Bytes } from "./api.ts";
-import { bytesOf, keyField, lineOf } from "./display.ts";
+import { keyField, lineOf, utf8BytesOf } from "./display.ts";
 import { href, hrefWith, type Parameters } from "./location.ts";
 import { changeButton, queueAt, queuesIn, type Verb } from "./queue_actions.ts";
 import {
@@ -132,7 +132,10 @@ export function Messages(props: MessagesProps): VNode {
     loaded.data?.next && link("Next page", { start: loaded.data.next }),
   ];
   const rowOf = (message: QueueMessage) => [
-    a({ href: hrefWith({ id: bytesOf(message.id) }) }, code(null, message.id)),
+    a(
+      { href: hrefWith({ id: utf8BytesOf(message.id) }) },
+      code(null, message.id),
+    ),
     previewOf(queue, message.value),
     ...COLUMNS[state].map((heading) => CELLS[heading](message)),
     VERBS[state].map((verb) => changeButton(verb, place, message.id)),
@@ -168,7 +171,7 @@ export function DeadLetters(
   const rowOf = (queue: Bytes, message: QueueMessage) => [
     code(null, nameOf(queue)),
     a(
-      { href: href("queues", { queue, id: bytesOf(message.id) }) },
+      { href: href("queues", { queue, id: utf8BytesOf(message.id) }) },
       code(null, message.id),
     ),
     previewOf(queue, message.value),

@@ -8,7 +8,7 @@
 import type { RefObject } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { fromLatin1 } from "../../base/latin1.ts";
-import { bytesOf } from "./display.ts";
+import { utf8BytesOf } from "./display.ts";
 import { hrefWith, type Parameters } from "./location.ts";
 import { reload } from "./view.ts";
 
@@ -28,7 +28,7 @@ export function useUrlForm(
     event.preventDefault();
     const entered: Record<string, string | undefined> = { start: undefined };
     new FormData(event.target as HTMLFormElement).forEach((text, name) => {
-      entered[name] = bytesOf(String(text)) || undefined;
+      entered[name] = utf8BytesOf(String(text)) || undefined;
     });
     const url = hrefWith(entered);
     if (url === location.hash) reload();

@@ -12,10 +12,10 @@ import { LowLevel } from "../../client/low_level.ts";
 import { commandLine } from "./action.ts";
 import { type Bytes, node, type ShownEntry, toShown } from "./api.ts";
 import {
-  bytesOf,
   commandText,
   denoKvText,
   keyText,
+  utf8BytesOf,
   wholeCharacters,
 } from "./display.ts";
 import { sizeText } from "./units.ts";
@@ -251,7 +251,7 @@ function saveCommand(
     /^[\w./:-]+$/.test(text) ? text : JSON.stringify(text);
   // Unlike other commands, `dkv txn` can't parse the text form of a Deno KV key, so such a key gets
   // a placeholder.
-  const name = bytesOf(keyText(key)) === key ? word(keyText(key)) : "KEY";
+  const name = utf8BytesOf(keyText(key)) === key ? word(keyText(key)) : "KEY";
   const lease = seen?.lease ? ` --lease ${seen.lease}` : "";
   return commandText("txn", [], {
     if: `modRevision(${name}) = ${seen?.modRevision ?? 0}`,

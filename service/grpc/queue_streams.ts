@@ -38,7 +38,7 @@ export interface QueueCall {
 }
 
 /** About how much memory messages take, for the budget of responses that clients haven't read. */
-export function bytesOf(messages: readonly api.QueueMessage[]): number {
+export function messagesBytes(messages: readonly api.QueueMessage[]): number {
   let bytes = 0;
   for (const message of messages) {
     // A value that a request has cut keeps the whole value in memory.
@@ -296,14 +296,14 @@ class QueueChanges implements Disposable {
       using views = this.openViews();
       views.check(access);
       const news = read(views);
-      const bytes = bytesOf(news.messages) + (news.progress?.length ?? 0);
+      const bytes = messagesBytes(news.messages) + (news.progress?.length ?? 0);
       service.reads.countSent(bytes, access, call);
       return news;
     }, {
       kind: "push",
       reader: call.reader,
       timeoutMs: Infinity,
-      bytesOf: ({ messages }) => bytesOf(messages),
+      bytesOf: ({ messages }) => messagesBytes(messages),
     });
   }
 

@@ -25,7 +25,7 @@ import type { Key } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
-import { bytesOf, listen, watchMessage } from "./queue_streams.ts";
+import { listen, messagesBytes, watchMessage } from "./queue_streams.ts";
 
 const QUEUES_PER_PAGE_MAX = 1000;
 /** The most that the numbers of a QueueStatus take in a response. */
@@ -171,7 +171,7 @@ function inspect<Result extends object>(
   checkQueue(queue);
   return service.reads.readQueues<Result>(
     readQueue(queue),
-    { ...options, bytesOf: (result) => bytesOf(messagesOf(result)) },
+    { ...options, bytesOf: (result) => messagesBytes(messagesOf(result)) },
     function* (views) {
       // The step may be long. After a yield, the read queue runs it in turn with other large reads.
       yield;

@@ -93,10 +93,12 @@ export class QueueReader {
 
   /** The most that a new message copies from the settings of its queue. */
   settingsBytes(queue: Key): number {
-    const bytesOf = (key: Key) => this.#keys.find(key)?.valueBytes ?? 0;
+    const valueBytesOf = (key: Key) => this.#keys.find(key)?.valueBytes ?? 0;
     const declaration = declarationOf(queue);
-    return bytesOf(baseOf(queue) + KIND.settings) +
-      (declaration === null ? 0 : bytesOf(baseOf(declaration) + KIND.settings));
+    return valueBytesOf(baseOf(queue) + KIND.settings) +
+      (declaration === null
+        ? 0
+        : valueBytesOf(baseOf(declaration) + KIND.settings));
   }
 
   /** Marks the present moment, for the `all_through` of a later request. */
