@@ -153,7 +153,9 @@ export class Monitor implements AsyncDisposable {
   async #statuses(addresses: readonly string[]): Promise<NodeRow[]> {
     const client = this.#client ??= await this.#connect();
     const rows = await Promise.all(
-      addresses.map((address) => rowOf(address, this.#status(client, address))),
+      addresses.map((address) =>
+        nodeRow(address, this.#status(client, address))
+      ),
     );
     if (client.clusterId === "") await this[Symbol.asyncDispose]();
     else this.#cli.clusterId = this.#clusterId ??= client.clusterId;
@@ -217,7 +219,7 @@ export function withoutUnusedDefaults(rows: NodeRow[]): NodeRow[] {
  * The table row of a node: its status, or why there is none. A node that is still waiting for other
  * nodes refuses with NO_LEADER, and its message says what it waits for.
  */
-async function rowOf(
+async function nodeRow(
   address: string,
   asked: Promise<NodeStatus>,
 ): Promise<NodeRow> {

@@ -65,7 +65,7 @@ export async function listQueues(
         : await connect(cli, { shard: database });
       for await (const queue of queuesIn(other ?? client, selection)) {
         if (cli.isJson) await cli.print(jsonOf(queue, database), "");
-        rows.push(rowOf(queue, database));
+        rows.push(queueRow(queue, database));
       }
     } catch (error) {
       if (hasCode(error, "PERMISSION_DENIED")) denials.push(error);
@@ -96,7 +96,7 @@ export async function listBacklogs(
   for (const status of await queues.backlogs()) {
     const queue = { name, prefix: toBytes(`${status.tenant}/`), status };
     if (cli.isJson) await cli.print(jsonOf(queue, database), "");
-    rows.push(rowOf(queue, database));
+    rows.push(queueRow(queue, database));
   }
   if (rows.length === 0) {
     return notFound(
@@ -137,7 +137,10 @@ function jsonOf({ name, prefix, status }: Listed, database: string): object {
   return { name, database, ...bytesField("prefix", prefix), ...status };
 }
 
-function rowOf({ name, prefix, status }: Listed, database: string): string[] {
+function queueRow(
+  { name, prefix, status }: Listed,
+  database: string,
+): string[] {
   const { ageMs, listeners, isPaused, tenants, isDeclared } = status;
   return [
     name,

@@ -40,7 +40,7 @@ export class Renewals {
     const { index, rows, digest } = this.#store;
     const { position } = record;
     index.renew(record, lease);
-    rows.logRenewal(rowOf({ position, lease }));
+    rows.logRenewal(toLeaseRow({ position, lease }));
     digest.tag("ttlRenewal");
     digest.number(position);
     digest.number(deadlineOf(lease));
@@ -48,12 +48,14 @@ export class Renewals {
 
   /** The first `countMax` renewals of the versions after a position, as rows of leases. */
   rowsAfter(position: number, countMax: number): LeaseRow[] {
-    return this.#store.index.renewed.after(position).take(countMax).map(rowOf)
+    return this.#store.index.renewed.after(position).take(countMax).map(
+      toLeaseRow,
+    )
       .toArray();
   }
 }
 
-function rowOf(
+function toLeaseRow(
   { position, lease }: Pick<KeyVersion, "position" | "lease">,
 ): LeaseRow {
   return {

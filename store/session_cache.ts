@@ -160,7 +160,7 @@ export class SessionCache {
     session.bytes = 0;
     session.active = at;
     session.place = ENDED_PLACE + ++state.sessionPlace;
-    rows.sessions.put(rowOf(session));
+    rows.sessions.put(toSessionRow(session));
   }
 
   remove(session: Session): void {
@@ -172,7 +172,10 @@ export class SessionCache {
   flush(timeMs: number): void {
     this.#shrink(timeMs);
     for (const session of this.#dirty) {
-      this.#store.rows.sessions.defer(session.client, () => rowOf(session));
+      this.#store.rows.sessions.defer(
+        session.client,
+        () => toSessionRow(session),
+      );
     }
     this.#dirty.clear();
   }
@@ -185,7 +188,7 @@ export class SessionCache {
       if (oldest === undefined) return;
       const isInUse = timeMs - oldest.active.timeMs < CACHED_MS;
       if (isInUse && this.#bytes <= limits.sessionCacheBytes) return;
-      if (this.#dirty.has(oldest)) rows.sessions.put(rowOf(oldest));
+      if (this.#dirty.has(oldest)) rows.sessions.put(toSessionRow(oldest));
       else rows.sessions.flush(oldest.client);
       this.#evict(oldest);
     }
@@ -223,7 +226,7 @@ export function newSession(
   };
 }
 
-function rowOf(session: Session): SessionRow {
+function toSessionRow(session: Session): SessionRow {
   const results: StoredResult[] = [];
   session.results.forEach((result, sequence) => {
     const foreignPosition = result.type === "error"

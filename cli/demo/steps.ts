@@ -164,15 +164,15 @@ export async function checkWatch(
     seen.push({ revision, key, value: entry?.text() });
     if (seen.length === made.length) break;
   }
-  const rowOf = ({ revision, key, value }: MadeChange) => [
+  const changeRow = ({ revision, key, value }: MadeChange) => [
     `${revision}`,
     value === undefined ? yellow("delete") : green("put"),
     bold(key.slice(cluster.prefix.length)),
     value ?? "",
   ];
-  printTable(["REVISION", "CHANGE", "KEY", "VALUE"], seen.map(rowOf));
+  printTable(["REVISION", "CHANGE", "KEY", "VALUE"], seen.map(changeRow));
   verify(
-    JSON.stringify(seen.map(rowOf)) === JSON.stringify(made.map(rowOf)),
+    JSON.stringify(seen.map(changeRow)) === JSON.stringify(made.map(changeRow)),
     `the watch has received all ${made.length} changes in order`,
     "they differ",
   );

@@ -86,11 +86,13 @@ function hasDroppedRows({ meta }: VersionBlock): boolean {
 
 /** Packs the versions that a restore keeps into as few blocks as their sizes allow. */
 export function pack(versions: readonly BackupVersion[]): PreparedBlock[] {
-  return blocksOf(versions.filter(({ key }) => !isDropped(key)).map(rowOf))
+  return blocksOf(
+    versions.filter(({ key }) => !isDropped(key)).map(toVersionRow),
+  )
     .map(([, , , meta, values]) => counted({ meta, values }));
 }
 
-function rowOf(version: BackupVersion, position: number): VersionRow {
+function toVersionRow(version: BackupVersion, position: number): VersionRow {
   return { ...version, ...version.type === "delete" && DELETE, position };
 }
 

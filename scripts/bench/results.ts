@@ -63,7 +63,7 @@ export function addRound(
     outcome: LoadSample & { cpuUs?: number } | string;
   },
 ): void {
-  const row = rowOf(rows, key) ?? key;
+  const row = findRow(rows, key) ?? key;
   if (row === key) rows.push(row);
   const hasFailed = typeof outcome === "string";
   if (hasFailed) row.error = outcome;
@@ -82,15 +82,15 @@ export function medianOf(row: Row, metric: Metric): number {
 /** Returns the ratio for each round in which both systems were measured. */
 export function ratiosOf(rows: readonly Row[], ratio: Ratio): number[] {
   const { workload, other = "etcd", metric = "perSecond" } = ratio;
-  const theirs = rowOf(rows, { workload, system: other });
-  return pairRatios(rowOf(rows, ratio)?.[metric], theirs?.[metric]);
+  const theirs = findRow(rows, { workload, system: other });
+  return pairRatios(findRow(rows, ratio)?.[metric], theirs?.[metric]);
 }
 
 /** The ratio of the two rates that were measured before any warm-up; NaN if either is missing. */
 export function coldRatioOf(rows: readonly Row[], ratio: Ratio): number {
   const { workload, other = "etcd" } = ratio;
-  const theirs = rowOf(rows, { workload, system: other });
-  return (rowOf(rows, ratio)?.cold?.perSecond ?? NaN) /
+  const theirs = findRow(rows, { workload, system: other });
+  return (findRow(rows, ratio)?.cold?.perSecond ?? NaN) /
     (theirs?.cold?.perSecond ?? NaN);
 }
 
@@ -138,7 +138,7 @@ export function tablesOf(rows: readonly Row[]): Tables {
   };
 }
 
-export function rowOf(
+export function findRow(
   rows: readonly Row[],
   { workload, system = "dkv" }: Ratio,
 ) {

@@ -19,7 +19,13 @@ import type { Figures } from "./figures.ts";
 import { measureLightLoad } from "./light.ts";
 import type { Benchmark } from "./options.ts";
 import * as report from "./report.ts";
-import { coldRatioOf, medianOf, ratiosOf, type Row, rowOf } from "./results.ts";
+import {
+  coldRatioOf,
+  findRow,
+  medianOf,
+  ratiosOf,
+  type Row,
+} from "./results.ts";
 import type { SystemName } from "./system.ts";
 
 /** A row of a table in benchmarks.md. */
@@ -177,7 +183,7 @@ function cellsOf(
   { workload, system, others }: Comparison,
   rows: readonly Row[],
 ): report.Cells {
-  const own = rowOf(rows, { workload, system });
+  const own = findRow(rows, { workload, system });
   const cells: Record<string, string | number> = {
     "Workload": workload.replace("h2load ", ""),
     "dkv, calls/s": own === undefined ? NaN : medianOf(own, "perSecond"),

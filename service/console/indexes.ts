@@ -164,7 +164,7 @@ export function IndexList(
   const tools = actionButton("New index", createAction(database, prefix), "");
   return cardOf({ title: "Indexes", tools }, indexes, (all) => {
     const shown = all.slice(0, SHOWN_INDEXES_MAX);
-    const rows = shown.map((info) => rowOf(info, database));
+    const rows = shown.map((info) => indexRow(info, database));
     const headings = [
       "Index",
       "Fields",
@@ -208,7 +208,10 @@ export function SelectedQuery(props: IndexesProps): ComponentChildren {
   return h(QueryCard, { ...props, key, index, sortable });
 }
 
-function rowOf(info: ListedIndex, database: DatabaseInfo): ComponentChildren[] {
+function indexRow(
+  info: ListedIndex,
+  database: DatabaseInfo,
+): ComponentChildren[] {
   const { index, state, entries, isInherited } = info;
   const isDeclared = isDeclaration(index.prefix);
   const hasQuery = state === "ready" && !isDeclared;

@@ -59,7 +59,7 @@ interface Feed {
   client?: Client;
 }
 
-function rowOf({ keyBytes, revision, entry }: Change): ComponentChildren[] {
+function changeRow({ keyBytes, revision, entry }: Change): ComponentChildren[] {
   const key = toLatin1(keyBytes);
   const before = href("history", { key, revision: String(revision - 1) });
   return [
@@ -74,7 +74,7 @@ function Changes({ database, prefix }: Props): VNode {
   const [feed] = useState<Feed>({ changes: [] });
   const [isPaused, setPaused] = useState(false);
   const add = (changes: readonly Change[]) => {
-    const rows = changes.slice(-CHANGES_MAX).map(rowOf).reverse();
+    const rows = changes.slice(-CHANGES_MAX).map(changeRow).reverse();
     feed.changes = [...rows, ...feed.changes].slice(0, CHANGES_MAX);
   };
   const load = async (signal: AbortSignal) => {

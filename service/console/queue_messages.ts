@@ -131,7 +131,7 @@ export function Messages(props: MessagesProps): VNode {
     start !== "" && link("First page", { start: undefined }),
     loaded.data?.next && link("Next page", { start: loaded.data.next }),
   ];
-  const rowOf = (message: QueueMessage) => [
+  const messageRow = (message: QueueMessage) => [
     a(
       { href: hrefWith({ id: utf8BytesOf(message.id) }) },
       code(null, message.id),
@@ -154,7 +154,7 @@ export function Messages(props: MessagesProps): VNode {
     ),
     when(
       loaded,
-      ({ messages }) => grid(headings, messages.map(rowOf), { none }),
+      ({ messages }) => grid(headings, messages.map(messageRow), { none }),
     ),
   );
 }
@@ -168,7 +168,7 @@ export function DeadLetters(
 ): VNode {
   const queues = backlogs.filter(({ dead }) => dead > 0).slice(0, PAGE_MESSAGES)
     .map(({ queue }) => queue).sort();
-  const rowOf = (queue: Bytes, message: QueueMessage) => [
+  const messageRow = (queue: Bytes, message: QueueMessage) => [
     code(null, nameOf(queue)),
     a(
       { href: href("queues", { queue, id: utf8BytesOf(message.id) }) },
@@ -192,7 +192,7 @@ export function DeadLetters(
         queue,
         state: "dead",
       }, { signal });
-      return messages.map((message) => rowOf(queue, message));
+      return messages.map((message) => messageRow(queue, message));
     }));
     return rows.flat();
   };

@@ -30,12 +30,12 @@ export function queueTable(
   queues: readonly ListedQueue[],
   { database, none }: { database: DatabaseInfo; none: string },
 ): ComponentChildren {
-  return grid(HEADINGS, queues.map((status) => rowOf(database, status)), {
+  return grid(HEADINGS, queues.map((status) => queueRow(database, status)), {
     none,
   });
 }
 
-function rowOf(
+function queueRow(
   database: DatabaseInfo,
   status: ListedQueue,
 ): ComponentChildren[] {
