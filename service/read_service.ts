@@ -25,6 +25,7 @@ import type { Requester } from "./requester.ts";
 import {
   allPieces,
   type Encoded,
+  isByteStream,
   lengthOf,
   type Parts,
 } from "../base/bytes.ts";
@@ -541,7 +542,7 @@ export class ReadService {
     access: Footprint,
     requester: Requester,
   ): Encoded {
-    const bytes = "next" in response ? response.bytes : lengthOf(response);
+    const bytes = isByteStream(response) ? response.bytes : lengthOf(response);
     this.countSent(bytes, access, requester);
     return response;
   }

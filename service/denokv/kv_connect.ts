@@ -54,6 +54,7 @@ import { DEFAULT } from "../../store/catalogue.ts";
 import { hopOf } from "../server/proxy.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
 import { all } from "../../store/footprint.ts";
+import { isByteStream } from "../../base/bytes.ts";
 
 /** The versions of the protocol that the server supports, the newest first. */
 const VERSIONS = [3, 2, 1];
@@ -264,7 +265,7 @@ export const DATA_HANDLERS = new Map([
 
 async function read(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
   const encoded = await snapshotRead(toReads(body, call), call);
-  if (!("next" in encoded)) return protobuf(encoded);
+  if (!isByteStream(encoded)) return protobuf(encoded);
   // The response has begun, so an error can only cut it off.
   const cutOff = (error: unknown) => {
     call.onError(error);

@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { Encoded } from "../../base/bytes.ts";
+import { type Encoded, isByteStream } from "../../base/bytes.ts";
 import type { KV_METHODS, RangeRequest } from "../../proto/generated/etcd.ts";
 import type { DeleteOperation, TransactRequest } from "../../store/command.ts";
 import type { CallOptions } from "../admission.ts";
@@ -39,7 +39,7 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
   async *RangeStream(request, context, options) {
     const call = { ...options, isStream: true };
     const response = await readRange(request, context, call);
-    if (!("next" in response)) {
+    if (!isByteStream(response)) {
       return yield { encoded: encodeRangeChunk(response) };
     }
     try {
