@@ -59,13 +59,13 @@ function copyTable(
   for (const row of select.iterate()) {
     const values = Object.values(row);
     insert.run(...values);
-    if (isCommitDue(bytesOf(values))) {
+    if (isCommitDue(rowBytes(values))) {
       target.exec("COMMIT; PRAGMA wal_checkpoint(PASSIVE); BEGIN");
     }
   }
 }
 
-function bytesOf(values: readonly SQLOutputValue[]): number {
+function rowBytes(values: readonly SQLOutputValue[]): number {
   let bytes = 0;
   for (const value of values) {
     bytes += value instanceof Uint8Array ? value.length : COLUMN_BYTES;
