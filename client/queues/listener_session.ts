@@ -416,37 +416,41 @@ export class ListenerSession {
     const value = new Uint8Array(delivered.value);
     const message = new QueueMessage(delivered, { value, tenant });
     const { tracing } = this.#requests.connections;
-    const start = async (): Promise<RunEnd> => {
+    let end = RETURNED;
+    const start = async () => {
       if (crashes !== undefined && this.route.isShared) {
-        if (!await this.#reportStart(name)) return UNSTARTED;
+        if (!await this.#reportStart(name)) end = UNSTARTED;
+        if (end.type === "unstarted") return;
       }
       const prepared = prepare(message);
       const handler = isPromise(prepared) ? await prepared : prepared;
       const timing = held.session.#admit(held, nowMs - held.arrivedMs);
+      if (timing === "on time") await run.execute(handler);
+      else end = UNSTARTED;
       // Without a pause, the message would go back and forth at the rate of commits.
       if (timing === "early") await delay(TOLERANCE_MS);
-      if (timing !== "on time") return UNSTARTED;
-      await run.execute(handler);
-      return RETURNED;
     };
     // Only a suspect has `crashes`.
     const execute = crashes === undefined
       ? start
       : () => runIsolated(crashes, start);
-    let end: RunEnd;
     held.run = run;
     try {
-      end = await (tracing?.process({ ...delivered, queue }, execute) ??
-        execute());
-    } catch (error) {
-      end = { type: "threw", error };
-      if (!(error instanceof RetryAfterError)) onHandlerError(error, message);
+      try {
+        await (tracing?.process({ ...delivered, queue }, execute) ?? execute());
+      } catch (error) {
+        // The tracer can throw, too. That must not cost an unstarted job one of its retries.
+        if (end.type !== "unstarted") end = { type: "threw", error };
+        if (!(error instanceof RetryAfterError)) onHandlerError(error, message);
+      }
+      held.session.#conclude(held, { run, end, waitedMs });
+      if (end.type === "unstarted" && this.route.isShared) {
+        await held.session.#keepTurn();
+      }
+    } finally {
+      // A handler can throw any value, so even a look at its error can throw.
+      onHandlerEnd(held);
     }
-    held.session.#conclude(held, { run, end, waitedMs });
-    if (end.type === "unstarted" && this.route.isShared) {
-      await held.session.#keepTurn();
-    }
-    onHandlerEnd(held);
   }
 
   /**

@@ -3,6 +3,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { connect } from "../../../client/client.ts";
+import { RetryAfterError } from "../../../client/queues/handler_errors.ts";
 import type { MessageContext } from "../../../client/queues/handler_run.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
@@ -154,6 +155,45 @@ test("after a silence, only the handler that has seen its signal aborted runs ag
   await eventually("the finishes", () => queue.completed.length === 2);
   assertEquals(runs, ["deaf", "attentive", "attentive"]);
 });
+
+/** Values that a handler can throw, and that throw `failure` when the listener inspects them. */
+const UNREADABLE: Record<string, (failure: Error) => unknown> = {
+  "a getter": (failure) =>
+    Object.defineProperty(new RetryAfterError(1), "delayMs", {
+      get() {
+        throw failure;
+      },
+    }),
+  "the prototype": (failure) =>
+    new Proxy({}, {
+      getPrototypeOf() {
+        throw failure;
+      },
+    }),
+};
+
+for (const [part, unreadable] of Object.entries(UNREADABLE)) {
+  test(`a job frees its credit even if reading ${part} of its error throws`, async () => {
+    const failure = new Error("unreadable");
+    const ignoreFailure = (event: PromiseRejectionEvent) => {
+      if (event.reason === failure) event.preventDefault();
+    };
+    using cleanup = new DisposableStack();
+    addEventListener("unhandledrejection", ignoreFailure);
+    cleanup.defer(() =>
+      removeEventListener("unhandledrejection", ignoreFailure)
+    );
+    const queue = new FakeQueue(["first", "second"]);
+    using node = await serveFake(queue.serve);
+    await using kv = await connect(node.address);
+    // Closing the client ends the listener. `stop` would wait for the first job.
+    await kv.queue("mail").listen(({ id }) => {
+      if (id === "first") throw unreadable(failure);
+    }, { prefetch: 1, onError() {} });
+    await eventually("a finish", () => queue.completed.length > 0);
+    assertEquals(queue.completed, ["second"]);
+  });
+}
 
 test("a copy, an heir and a proxy of a handler's context have its signal", async () => {
   const queue = new FakeQueue(["first"]);
