@@ -15,7 +15,7 @@ import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { StoreWaits } from "./handler_run.ts";
 import { isolation } from "./isolation.ts";
 import { JobCounts } from "./job_state.ts";
-import type { Held, ListenerSession } from "./listener_session.ts";
+import type { HeldJob, ListenerSession } from "./listener_session.ts";
 import { claimTurn } from "./turn_budget.ts";
 
 /** The pool's part in one call of `Listen`: the stream on which a session gets its messages. */
@@ -64,7 +64,7 @@ export class HandlerPool {
   }
 
   /** Frees the credit of a job whose run has ended. Call {@linkcode dispatch} next. */
-  release(held: Held): void {
+  release(held: HeldJob): void {
     this.#runCount--;
     // A refused job has no credit already, and stays refused until its next run.
     if (held.hasHandler) held.moveTo("ended");
@@ -97,7 +97,7 @@ export class HandlerPool {
 
   /** Gives a job a credit, and runs its handler. The run ends with {@linkcode release}. */
   protected start(
-    held: Held,
+    held: HeldJob,
     options: { nowMs: number; waits?: StoreWaits },
   ): void {
     this.#runCount++;

@@ -18,8 +18,9 @@
 
 /**
  * Only a `running` job takes a credit of `concurrency`. The handler of a `stalled` job waits for a
- * call that gets no answer (`shared_pool.ts`). The handler of a `refused` job has thrown, and will
- * run again (`refused_messages.ts`).
+ * call that gets no answer (`shared_pool.ts`). The handler of a `refused` job has failed through
+ * no fault of its own, as when the store has refused one of its calls, and will run again
+ * (`job_fate.ts`).
  */
 export type JobState =
   | "unstarted"
@@ -50,6 +51,7 @@ export class JobCounts {
     return this.#waitingByTenant.get(tenant) ?? 0;
   }
 
+  /** Counts a job in its present state, or with -1 stops counting it. */
   add(
     job: { readonly state: JobState; readonly tenant: string | undefined },
     change: 1 | -1,

@@ -2,7 +2,7 @@
  * The messages that a queue's listener holds under one lease, from their arrival until the store
  * knows how they have ended. A message takes this way:
  *
- * 1. It arrives on a stream (`receiver`), and becomes a {@linkcode Held} in the list `waiting`.
+ * 1. It arrives on a stream (`receiver`), and becomes a {@linkcode HeldJob} in `waiting`.
  * 2. The pool takes it from there when a credit is free (`handler_pool.ts`), and calls `handle`,
  *    which runs the program's handler.
  * 3. The session sends the store a "finish", which completes the message, fails it, or gives it
@@ -69,14 +69,14 @@ export interface SessionOptions {
   /** Called when a refused message may run again, and when a message is no longer held. */
   readonly onChange: () => void;
   /** Called once for each call of `handle`, when the run needs its credit no longer. */
-  readonly onHandlerEnd: (held: Held) => void;
+  readonly onHandlerEnd: (held: HeldJob) => void;
   readonly onHandlerError: (error: unknown, message: QueueMessage) => void;
   /** Called when a call of the session itself has failed. */
   readonly onClusterError: (error: unknown) => void;
 }
 
 /** A job: a message that the store has handed to a listener, and what has become of it there. */
-export class Held {
+export class HeldJob {
   readonly message: api.QueueMessage;
   readonly source: MessageSource;
   /** By `performance.now()`. */
@@ -92,7 +92,7 @@ export class Held {
 
   constructor(
     session: ListenerSession,
-    delivery: Pick<Held, "message" | "source" | "arrivedMs" | "rateLimit">,
+    delivery: Pick<HeldJob, "message" | "source" | "arrivedMs" | "rateLimit">,
   ) {
     this.#session = session;
     this.message = delivery.message;
@@ -180,9 +180,12 @@ export class ListenerSession {
   /** Null until the node has created the lease. */
   lease: ListenerLease | null = null;
   /** The held messages whose handler hasn't started, such as the prefetched messages. */
-  readonly waiting: Held[] = [];
-  /** In a listener for all tenants: the refused messages whose pause is over. */
-  readonly retries: Held[] = [];
+  readonly waiting: HeldJob[] = [];
+  /**
+   * In a listener for all tenants: the refused messages whose pause is over. They have their own
+   * list, so that the pool can alternate between them and new messages.
+   */
+  readonly retries: HeldJob[] = [];
   readonly #requests: Requests;
   readonly #options: SessionOptions;
   /** Aborted when the session is no longer `open`. */
@@ -190,12 +193,12 @@ export class ListenerSession {
   /** Aborted when the session is `lost`. */
   readonly #lost = new AbortController();
   /** The messages that have arrived and aren't finished, by their `delivery`. */
-  readonly #held = new Map<number, Held>();
+  readonly #held = new Map<number, HeldJob>();
   /**
    * The held messages that wait because the store has refused a call of their handler. Each tenant
    * has its own pauses, or a brief refusal would wait behind the lasting refusals of other tenants.
    */
-  readonly #refused = new Map<string | undefined, RefusedMessages<Held>>();
+  readonly #refused = new Map<string | undefined, RefusedMessages<HeldJob>>();
   readonly #finishes: Finishes;
   readonly #ages = new DeliveryAges();
   readonly #starts: StartsByTenant;
@@ -249,7 +252,7 @@ export class ListenerSession {
   }
 
   /** The messages that have arrived and aren't finished. */
-  get jobs(): Iterable<Held> {
+  get jobs(): Iterable<HeldJob> {
     return this.#held.values();
   }
 
@@ -282,7 +285,7 @@ export class ListenerSession {
   }
 
   /** True until the store knows how the message has ended, or the session has given it up. */
-  has({ message }: Held): boolean {
+  has({ message }: HeldJob): boolean {
     return this.#held.has(message.delivery);
   }
 
@@ -333,7 +336,12 @@ export class ListenerSession {
         if (known.has(message.delivery)) continue;
         const source = this.route.sourceOf(origins[at]);
         const { rateLimit } = origins[at] ?? response;
-        const held = new Held(this, { message, source, arrivedMs, rateLimit });
+        const held = new HeldJob(this, {
+          message,
+          source,
+          arrivedMs,
+          rateLimit,
+        });
         this.#held.set(message.delivery, held);
         this.waiting.push(held);
       }
@@ -345,7 +353,7 @@ export class ListenerSession {
    * Returns a message to the store, as if it had never been delivered. The caller must have removed
    * it from `waiting`.
    */
-  giveBack(held: Held): void {
+  giveBack(held: HeldJob): void {
     this.#end(held, { ...this.#finishOf(held), isUnstarted: true });
   }
 
@@ -381,7 +389,7 @@ export class ListenerSession {
   }
 
   /** Removes the jobs that wait for their first run or for another run, and returns them. */
-  #takeUnstarted(): Held[] {
+  #takeUnstarted(): HeldJob[] {
     const refused = [...this.#refused.values()].flatMap((messages) =>
       messages.close()
     );
@@ -390,7 +398,7 @@ export class ListenerSession {
 
   /** Runs the handler for a job that the pool has taken from `waiting` or `retries` at `nowMs`. */
   async handle(
-    held: Held,
+    held: HeldJob,
     { nowMs, waits }: { nowMs: number; waits?: StoreWaits },
   ): Promise<void> {
     const { prepare, running, graceMs } = this.#options;
@@ -480,7 +488,7 @@ export class ListenerSession {
    * 4. The store delivers the message again, and it waits as in step 1.
    */
   async #keepTurn(): Promise<void> {
-    this.turn = 0;
+    this.turn = 0; // Puts this session ahead of all equally busy sessions.
     if (this.hasWaiting || this.state !== "open") return;
     await new Promise<void>((resolve) => {
       const wake = () => {
@@ -495,7 +503,7 @@ export class ListenerSession {
 
   /** Decides what follows a run. */
   #conclude(
-    held: Held,
+    held: HeldJob,
     { run, end, waitedMs }: {
       run: HandlerRun;
       end: RunEnd;
@@ -521,7 +529,7 @@ export class ListenerSession {
 
   /** The finish that completes a message. Other finishes add fields to it. */
   #finishOf(
-    { source: { queue }, message: { id, delivery } }: Held,
+    { source: { queue }, message: { id, delivery } }: HeldJob,
     waitedMs?: number,
   ): Finish {
     return {
@@ -539,7 +547,7 @@ export class ListenerSession {
    * The last check before a handler is called. A start that is on time counts against the rate
    * limit from now on, so call the handler without an `await` in between.
    */
-  #admit({ message, source, rateLimit }: Held, waitedMs: number): Timing {
+  #admit({ message, source, rateLimit }: HeldJob, waitedMs: number): Timing {
     if (this.state !== "open" || this.doubt !== null) return "late";
     if (rateLimit === null) return "on time";
     const nowMs = performance.now();
@@ -555,7 +563,7 @@ export class ListenerSession {
 
   /** Carries out the fate of a job whose run has thrown `error`, or has been interrupted. */
   #fail(
-    held: Held,
+    held: HeldJob,
     { run, finish, error }: { run: HandlerRun; finish: Finish; error: unknown },
   ): void {
     const { attempt, crashes } = held.message;
@@ -590,7 +598,7 @@ export class ListenerSession {
   }
 
   /** Lets a refused job wait for its next run. A closed session drops the job instead. */
-  #keepForRetry(held: Held, kind: FailureKind): void {
+  #keepForRetry(held: HeldJob, kind: FailureKind): void {
     const isKept = this.state === "open" &&
       this.#refusedOf(held).add(held, kind);
     if (!isKept) this.#end(held, null);
@@ -604,16 +612,16 @@ export class ListenerSession {
    * 2. The store applies the transaction, but the response is lost.
    * 3. The commit throws, and so the handler fails.
    */
-  async #keepIfRunning(held: Held, kind: FailureKind): Promise<void> {
+  async #keepIfRunning(held: HeldJob, kind: FailureKind): Promise<void> {
     if (await this.#isStillRunning(held)) {
       held.session.#keepForRetry(held, kind);
     } else held.session.#end(held, null);
   }
 
   /** The refused jobs of this job's tenant. Creates the list if the tenant has none. */
-  #refusedOf({ source: { tenant } }: Held): RefusedMessages<Held> {
+  #refusedOf({ source: { tenant } }: HeldJob): RefusedMessages<HeldJob> {
     const refused = this.#refused.get(tenant) ??
-      new RefusedMessages<Held>((held) => {
+      new RefusedMessages<HeldJob>((held) => {
         (this.route.isShared ? this.retries : this.waiting).push(held);
         this.#options.onChange();
       });
@@ -622,7 +630,7 @@ export class ListenerSession {
   }
 
   /** Ends the work on a message. `finish` is null if the store needn't be told anything. */
-  #end(held: Held, finish: Finish | null): void {
+  #end(held: HeldJob, finish: Finish | null): void {
     const refused = this.#refused.get(held.source.tenant);
     // A job with a handler keeps its credit until the pool releases it.
     if (!held.hasHandler) held.moveTo("ended");
@@ -645,7 +653,7 @@ export class ListenerSession {
   }
 
   /** Asks the store whether a delivery is still running. False once the session is lost. */
-  async #isStillRunning(held: Held): Promise<boolean> {
+  async #isStillRunning(held: HeldJob): Promise<boolean> {
     const { message: { id, delivery }, source: { queue } } = held;
     const { onClusterError } = this.#options;
     const owner = this.#requests.ownerOf(queue);

@@ -23,7 +23,7 @@ import {
 } from "../../base/timer.ts";
 import { HandlerPool, type PoolStream } from "./handler_pool.ts";
 import type { StoreWaits } from "./handler_run.ts";
-import type { Held, ListenerSession } from "./listener_session.ts";
+import type { HeldJob, ListenerSession } from "./listener_session.ts";
 import { divideCredits, sum } from "./credits.ts";
 import { ShardShare, SILENCE_TICKS } from "./shard_share.ts";
 import { SuspectGate } from "./suspect_gate.ts";
@@ -42,7 +42,7 @@ export class SharedPool extends HandlerPool {
   readonly #shares = new WeakMap<ListenerSession, ShardShare>();
   readonly #suspects = new SuspectGate(this.dispatch);
   /** The jobs whose contexts have open calls, with the ticks since their last answer. */
-  readonly #calling = new Map<Held, number>();
+  readonly #calling = new Map<HeldJob, number>();
   #starts = 0;
   /** True if the job that started last had been refused before. */
   #hasRetried = false;
@@ -132,7 +132,7 @@ export class SharedPool extends HandlerPool {
    * The list whose first message starts next. Refused jobs take turns with new jobs, or slow
    * handlers that are refused again and again would keep all credits.
    */
-  #nextLine(nowMs: number): Held[] | undefined {
+  #nextLine(nowMs: number): HeldJob[] | undefined {
     const retries = this.#firstLine("retries", nowMs);
     if (retries && !this.#hasRetried || this.totals.running >= this.#credits) {
       return retries;
@@ -146,7 +146,10 @@ export class SharedPool extends HandlerPool {
   }
 
   /** The session with the fewest running handlers comes first, and equal sessions take turns. */
-  #firstLine(kind: "waiting" | "retries", nowMs: number): Held[] | undefined {
+  #firstLine(
+    kind: "waiting" | "retries",
+    nowMs: number,
+  ): HeldJob[] | undefined {
     let first: ListenerSession | undefined;
     for (const session of this.sessions) {
       if (session[kind].length === 0 || !this.#mayStart(session, nowMs)) {
@@ -172,7 +175,7 @@ export class SharedPool extends HandlerPool {
    * True for a prefetched job that could give its tenant more than `concurrency` jobs that wait for
    * the store. The tenant's running jobs count too, because each of them can stall.
    */
-  #couldStallTooMany({ session, tenant }: Held): boolean {
+  #couldStallTooMany({ session, tenant }: HeldJob): boolean {
     if (!this.#options.hasPrefetch) return false;
     const waiting = session.counts.waitingForStoreOf(tenant);
     if (waiting === 0) return false;
@@ -265,7 +268,7 @@ export class SharedPool extends HandlerPool {
 
   // ---------------------------------------------------------------- calls without an answer
 
-  #waitsOf(held: Held): StoreWaits {
+  #waitsOf(held: HeldJob): StoreWaits {
     let calls = 0;
     let isOver = false;
     return {
@@ -286,7 +289,7 @@ export class SharedPool extends HandlerPool {
     };
   }
 
-  #noteAnswer(held: Held, openCalls: number): void {
+  #noteAnswer(held: HeldJob, openCalls: number): void {
     if (openCalls === 0) this.#calling.delete(held);
     else this.#calling.set(held, 0);
     const wasStalled = held.state === "stalled";

@@ -9,7 +9,7 @@
 import { after, clearTimeout, type Timer } from "../../base/timer.ts";
 import { isolation, reservedMsOf } from "./isolation.ts";
 import { waitsForStore } from "./job_state.ts";
-import type { Held } from "./listener_session.ts";
+import type { HeldJob } from "./listener_session.ts";
 
 /** How long a suspect waits for the listener's other handlers to end, as it does in the store. */
 const DRAIN_MS = 2000;
@@ -20,7 +20,7 @@ export class SuspectGate {
   /** When a suspect stops waiting for other handlers; null if no suspect is next. */
   #drainEndMs: number | null = null;
   /** The suspect that has started last, and until when it may keep other messages out. */
-  #isolated: { readonly held: Held; readonly endMs: number } | null = null;
+  #isolated: { readonly held: HeldJob; readonly endMs: number } | null = null;
   #timer: Timer | undefined;
 
   /** `retry` is called when a wait is over. */
@@ -38,7 +38,7 @@ export class SuspectGate {
 
   /** False if the message must wait. If true, the caller must start the message. */
   admit(
-    held: Held,
+    held: HeldJob,
     { nowMs, isIdle }: { nowMs: number; isIdle: boolean },
   ): boolean {
     if (this.isShut(nowMs)) return false;
