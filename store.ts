@@ -535,14 +535,27 @@ export class Store {
       : commandOf(request).apply(request, context);
   }
 
-  /** Runs a command during a backlog of the expiry, as if all expired keys were deleted already. */
+  /**
+   * Runs a command while expired keys await their delete (`store/expiry.ts`). The command must get
+   * the same result as if they were gone already:
+   *
+   * 1. Delete the expired keys of its footprint. If there are too many, the command doesn't run
+   *    now, and its node proposes it again.
+   * 2. Run the command. Its queries skip expired records.
+   * 3. If it has given keys a TTL, the next log entry must delete more of the backlog. Otherwise,
+   *    such writes could add keys faster than the store deletes them.
+   * 4. Delete the expired keys that it has met outside of its footprint, such as the owner of a
+   *    unique value, so that they don't hold up the next attempt.
+   */
   *#runAmongExpired(
     request: Request,
     context: CommandContext,
   ): Steps<Result> {
     const { areExpiredRecordsGone: withQueries = false } = context;
     const { expiry, keys, mvcc, budget } = this.#parts;
-    const delay = yield* expiry.clear(context.footprint, { withQueries });
+    const delay = yield* expiry.deleteUsedBy(context.footprint, {
+      withQueries,
+    });
     if (delay !== null || this.#mustPostpone(request)) {
       return delay ?? POSTPONED;
     }
@@ -563,8 +576,9 @@ export class Store {
         budget.work + (mvcc.writtenBytes - bytes) * WORK.writtenByte,
       );
     }
-    const obstacle = yield* expiry.clearTheWay();
+    const obstacle = yield* expiry.deleteInTheWay();
     if (result === POSTPONED) return obstacle ?? result;
+    // The client will read more at this revision, and must not see the expired keys then either.
     const isSnapshot = request.type === "transact" && request.isSnapshot;
     return isSnapshot && result.type === "transact"
       ? { ...result, hiddenUntilMs: expiry.untilMs }

@@ -25,7 +25,9 @@
  * - `budget` limits the work of the whole command (`command_budget.ts`). Steps 1 to 4 count their
  *   own work with `meter`, and the coming work of step 5 with `reserve`.
  * - `keys.stepBudget` limits nothing. It only says when to pause, so that the node does other work.
- * - `#bytesLeft` limits the size of the result.
+ * - `#bytesLeft` limits the size of the result. `chargeBytes` counts against it.
+ *
+ * In a read, as in etcd, the revision 0 means the current state, and the limit 0 means no limit.
  *
  * @module
  */
@@ -433,7 +435,9 @@ export class Execution {
       this.budget.reserve(WORK.visit);
       if (!isOwned(key)) continue;
       owned.push(key);
-      const error = this.spend(ENTRY_OVERHEAD_BYTES + key.length + valueBytes);
+      const error = this.chargeBytes(
+        ENTRY_OVERHEAD_BYTES + key.length + valueBytes,
+      );
       if (error !== null) return error;
     }
     const entries: Entry[] = [];
@@ -476,7 +480,7 @@ export class Execution {
    * returns an error beyond that limit. Without it, a small command could make every replica handle
    * huge values.
    */
-  spend(bytes: number): ErrorResult | null {
+  chargeBytes(bytes: number): ErrorResult | null {
     this.budget.meter(bytes * WORK.writtenByte);
     this.#bytesLeft -= bytes;
     return this.#bytesLeft < 0 ? responseTooLarge(this.limits) : null;
@@ -511,7 +515,7 @@ export class Execution {
       const error = isRange ? this.#checkRevision(selection.revision) : null;
       if (error !== null) return error;
       if (this.#readMode.type === "deferred") continue;
-      const tooLarge = this.spend(
+      const tooLarge = this.chargeBytes(
         yield* isRange
           ? this.#rangeCost(selection)
           : this.#scanBytes(selection, 0),

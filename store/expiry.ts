@@ -158,7 +158,7 @@ export class Expiry {
    * Deletes the expired keys that a command uses. Returns its result if it must not run now. A
    * query skips expired records, so these records are only deleted `withQueries`.
    */
-  *clear(
+  *deleteUsedBy(
     footprint: Footprint,
     { withQueries }: { withQueries: boolean },
   ): Steps<ErrorResult | null> {
@@ -181,10 +181,10 @@ export class Expiry {
   }
 
   /**
-   * Like {@linkcode clear}, for the keys in the way of the last command: see
+   * Like {@linkcode deleteUsedBy}, for the keys in the way of the last command: see
    * `ExpiredKeys.isInTheWay`.
    */
-  *clearTheWay(): Steps<ErrorResult | null> {
+  *deleteInTheWay(): Steps<ErrorResult | null> {
     const { inTheWay } = this.#store.expired;
     if (inTheWay.size === 0) return null;
     const delay = yield* this.#clearKeys(inTheWay);

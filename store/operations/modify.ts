@@ -110,7 +110,7 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
       ttlMs: lease ? undefined : request.ttlMs,
     };
     const error = execution.announcePut(write, request.requiredIndexes) ??
-      execution.spend(value.length);
+      execution.chargeBytes(value.length);
     if (error !== null) return error;
     const isRenewal = onlySetsExpiry(request) &&
       postpones(write, { lease: record!.lease, nowMs: keys.wallTimeMs });

@@ -50,7 +50,7 @@ export const QUERY: OperationDefinition<QueryRequest> = {
     const { meter } = execution.budget;
     try {
       const result = yield* queryIndex(request, execution.indexSource(), meter);
-      return execution.spend(resultBytes(result)) ?? (() => result);
+      return execution.chargeBytes(resultBytes(result)) ?? (() => result);
     } catch (error) {
       return refusalOfQuery(error);
     }

@@ -39,7 +39,8 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     const write = { key: to, value, lease: record.lease };
     // `spend` counts the copied value against the transaction's limit of bytes. Without it, one
     // small transaction could make every replica copy hundreds of large values.
-    const error = execution.announcePut(write) ?? execution.spend(value.length);
+    const error = execution.announcePut(write) ??
+      execution.chargeBytes(value.length);
     if (error !== null) return error;
     execution.announceDelete(rangeOf(from));
     return () => {
