@@ -55,6 +55,7 @@ export class HistoryHolds {
   readonly learningMs: number;
   readonly #lapseMs: number;
   readonly #options: HistoryHoldsOptions;
+  /** By the id of the hold. The holds beyond the limit have a text as their key: see `#store`. */
   readonly #holds = new Map<number | string, Hold>();
   #overriddenUntilMs = -Infinity;
 
@@ -88,7 +89,10 @@ export class HistoryHolds {
     this.#tellAll({ type: "holdHistory", ...hold });
   }
 
-  /** Call when this replica is short of space, on its disk or in its quota of bytes. */
+  /**
+   * Lets the leader compact for `OVERRIDE_MS` as if there were no holds. Call it for as long as
+   * this replica is short of space, on its disk or in its quota of bytes.
+   */
   override(): void {
     if (this.areOverridden) return;
     const notice = { type: "overrideHolds" } as const;
@@ -117,14 +121,15 @@ export class HistoryHolds {
     const beganMs = holds.get(id)?.beganMs ?? timeMs;
     holds.delete(id);
     if (revision === 0 || revision < store().compactRevision) return;
-    // The holds beyond the limit share one place for each period. With a single place for all time,
-    // later holds would keep renewing the revision of a hold that has ended.
-    const place = holds.size < LIMITS.historyHoldsMax
+    // To bound the memory, the holds beyond the limit are merged into one, which has their oldest
+    // revision and lapses with the last of them. Every `#lapseMs`, a new merged hold begins.
+    // Otherwise, new holds could keep that oldest revision for ever, long after its work has ended.
+    const key = holds.size < LIMITS.historyHoldsMax
       ? id
       : `period ${Math.floor(timeMs / this.#lapseMs)}`;
     const untilMs = timeMs + this.#lapseMs;
     const hold = { revision, user, address, beganMs, untilMs };
-    holds.set(place, { ...olderOf(holds.get(place) ?? hold, hold), untilMs });
+    holds.set(key, { ...olderOf(holds.get(key) ?? hold, hold), untilMs });
   }
 
   #tellAll(notice: Notice): void {

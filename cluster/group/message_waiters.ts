@@ -1,7 +1,10 @@
 /**
- * The streams of this node that wait for the end of a queue's message. The store may remove a
- * message in the log entry that ends it, so a stream that only read the store would miss the end.
- * Each waiter therefore holds the end of its message until the stream has sent it.
+ * Lets the calls of `WatchMessage` on this node wait for a queue's message to be completed, or to
+ * fail for the last time (`service/grpc/queue_streams.ts`). The message as it is at that moment,
+ * with its result or its errors, is its "end".
+ *
+ * The store may remove a message in the log entry that ends it, so a stream that only read the
+ * store would miss the end. This module therefore keeps a copy until the stream is closed.
  *
  * An id can name several messages, one after the other. Later messages have higher numbers.
  *
@@ -29,8 +32,9 @@ const SMALL_END_BYTES = 1024;
 /** What a stream tells about its wait. The stream updates the numbers. */
 export interface MessageWaiter {
   /**
-   * The wait is for the first message that ends and has at least this number. Null while the
-   * replica catches up: the waiter then holds the latest end.
+   * The wait is for the first message that ends and has at least this number. Null until the
+   * replica has caught up, and the stream can look the number up. Meanwhile, each end replaces the
+   * previous end, because the latest may turn out to be the awaited one.
    */
   since: number | null;
   /** The number of the message whose value the client has; 0 for none. */
@@ -50,7 +54,10 @@ export class MessageWaiters implements MessageObserver {
   readonly #waiters = new Map<string, Set<MessageWaiter>>();
   readonly #ends = new Map<MessageWaiter, HeldEnd>();
 
-  /** `budget` bounds the bytes of the held ends. Beyond it, waiters get what their queue keeps. */
+  /**
+   * `budget` bounds the bytes of the held ends. If an end doesn't fit, its streams read the store
+   * instead, and find the message only if its queue keeps ended messages.
+   */
   constructor(budget: Budget) {
     this.#budget = budget;
   }
@@ -84,9 +91,9 @@ export class MessageWaiters implements MessageObserver {
   }
 
   ended(name: MessageName, { number, message }: NumberedMessage): void {
-    const waiters = [...this.#waiters.get(keyOf(name)) ?? []].filter((waiter) =>
-      waiter.since === null || number >= waiter.since && !this.endFor(waiter)
-    );
+    const wantsEnd = (waiter: MessageWaiter) =>
+      waiter.since === null || (number >= waiter.since && !this.endFor(waiter));
+    const waiters = [...this.#waiters.get(keyOf(name)) ?? []].filter(wantsEnd);
     if (waiters.length === 0) return;
     for (const waiter of waiters) this.#release(waiter);
     const isValueSent = waiters.every(({ sentNumber }) =>
@@ -115,7 +122,10 @@ export class MessageWaiters implements MessageObserver {
   }
 }
 
-/** A queue's name never has a zero byte after a slash, so the keys of two queues differ. */
+/**
+ * Two messages never share a key: a queue's name ends in a slash, and has no zero byte after any
+ * slash, so the first slash with a zero byte after it shows where the id begins.
+ */
 function keyOf({ queue, id }: MessageName): string {
   return `${queue}\0${id}`;
 }

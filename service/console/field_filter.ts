@@ -48,6 +48,10 @@ export function matcherOf(filter: FieldFilter): (value: Uint8Array) => boolean {
   };
 }
 
+/**
+ * Returns the test for one value of the field. It compares the encodings that an index would store,
+ * which sort like their values. Only a value of the same type as the word can pass.
+ */
 function comparisonOf(
   { comparison, word }: FieldFilter,
 ): (json: unknown) => boolean {
@@ -55,12 +59,14 @@ function comparisonOf(
     return (json) => typeof json === "string" && json.includes(word);
   }
   const typed = typedValueJson(word);
-  // A query cuts a long text, which only an index can afford, so it only supplies the error here.
+  // `encodeQueryValue` is only called to throw the usual error for a word that has no encoding. It
+  // can't replace `encodeValue`, because it shortens long texts.
   const bound = encodeValue(parseExactly(typed)) ?? encodeQueryValue(typed);
-  const { lowest, highest } = extremesOfType(bound);
+  // Each encoding begins with a byte for its type. `lowest` excludes NaN, unless the word is NaN.
+  const { lowest, highest: typeByte } = extremesOfType(bound);
   return (json) => {
     const encoded = encodeValue(json);
-    if (!encoded?.startsWith(highest) || encoded < lowest) return false;
+    if (!encoded?.startsWith(typeByte) || encoded < lowest) return false;
     if (comparison === "is at least") return encoded >= bound;
     return comparison === "is at most" ? encoded <= bound : encoded === bound;
   };
