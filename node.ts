@@ -336,6 +336,7 @@ export class Node {
   /** Ends the node after a failed assertion or disk: nothing more is written or sent. */
   #fail(error: unknown): void {
     if (this.#state === "stopping" || this.#state === "stopped") return;
+    // The damaged file of a replica is left to the host, which may stop only that replica.
     if (this.#host?.replicas.isDamage(error)) return;
     this.#logFailure(error);
     this.#enrollment.retireAfter(error);

@@ -299,6 +299,7 @@ export class Replica implements ReplicaStatus {
     this.#election.markEarly();
   }
 
+  /** A member's messages are late, but its node is running: waits longer for that member. */
   #delayed(member: MemberId): void {
     if (this.#leading !== null) return this.#leading.delayed(member);
     if (member !== this.#leader) return;

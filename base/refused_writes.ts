@@ -66,23 +66,24 @@ export async function writeRefused(
   keys: Iterable<Key>,
   write: WriteTogether,
 ): Promise<Map<Key, DkvError>> {
-  const unwritten = new Set(keys);
+  const undecided = new Set(keys);
   const left = new Map<Key, DkvError>();
   const path = new WaitPath();
-  for (const first of unwritten) {
-    while (unwritten.has(first)) {
+  for (const first of undecided) {
+    while (undecided.has(first)) {
       if (path.isEmpty) path.waitFor(first);
       const group = path.last;
       const error = await write(group).then(() => null, refusalOrThrow);
+      // The index has refused `key`, because `otherKey` still has the same unique value.
       const { key = "", otherKey = "" } = error?.violation ?? {};
-      if (unwritten.has(otherKey) && !group.includes(otherKey)) {
+      if (undecided.has(otherKey) && !group.includes(otherKey)) {
         path.waitFor(otherKey);
         continue;
       }
       path.removeLast();
       // If the error names one key of the group, the other keys get another try without that key.
       for (const ended of group.includes(key) ? [key] : group) {
-        unwritten.delete(ended);
+        undecided.delete(ended);
         if (error !== null) left.set(ended, error);
       }
     }

@@ -9,6 +9,9 @@
  *       +------- acknowledged --------+ +------- sent, or failed ---------+
  * ```
  *
+ * Two transitions bypass `probe`: the next entry can also be dropped in the state `replicate`, and
+ * a follower in the state `snapshot` can acknowledge an index from which the log continues.
+ *
  * @module
  */
 

@@ -123,12 +123,12 @@ export function afterFailure(error: DkvError, call: FailedCall): RetryDecision {
     : 0;
   const { random } = call;
   const pauseMs = backoffMs(call.attempts, { random }) + random * extraMs;
-  const needsTime = isWrite && !maybeApplied || hasClass(error, "timeout");
+  const needsTime = (isWrite && !maybeApplied) || hasClass(error, "timeout");
   const attemptMs = needsTime ? ATTEMPT_MS_MIN : 0;
   // After SESSION_EXPIRED, the next attempt states a newer log index, so the store takes it for a
   // new write. That is safe only if no earlier attempt can have been applied.
   const mayApplyTwice = error.code === "SESSION_EXPIRED" && maybeApplied;
-  // A node knows only the deadline of the attempt. After its timeout, the call may have time left.
+  // Timeouts are retried too: a node reports the end of the attempt's time, not of the call's time.
   const mayRetry = isOutage(error) && !isFinal && !mayApplyTwice;
   if (mayRetry && pauseMs + attemptMs < call.leftMs) {
     // A node that lets a read time out may be far behind the other nodes.
@@ -151,7 +151,8 @@ function isAttemptLost(error: DkvError, call: FailedCall): boolean {
   if (call.stream !== undefined) return call.stream === "broken";
   // An unreachable node may have received the attempt before the connection broke.
   return !error.noEffect || error.code === "UNREACHABLE" ||
-    call.usesFetch === true && !error.isStored && dependsOn(error) === "state";
+    (call.usesFetch === true && !error.isStored &&
+      dependsOn(error) === "state");
 }
 
 /**
@@ -207,7 +208,7 @@ export function isTransient(error: DkvError): boolean {
     error instanceof PendingLoginError;
 }
 
-/** True if a call or an attempt that has ended with this error may succeed if it is made again. */
+/** Like {@linkcode isTransient}, but also true for a timeout. Accepts any thrown value. */
 export function isOutage(error: unknown): boolean {
   return error instanceof DkvError &&
     (isTransient(error) || hasClass(error, "timeout"));

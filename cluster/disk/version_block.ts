@@ -3,7 +3,7 @@
  * versions, because a row in SQLite costs more than the contents of a version.
  *
  * ```text
- *   position          of the first version
+ *   position          of the first version, even if that version has been removed since
  *   crc               checksum of position, value_crc and meta
  *   value_crc         checksum of value
  *   meta              all versions without their values: see `store/block_meta.ts`
@@ -45,8 +45,10 @@ export type BlockMetaColumns = [
 /** The columns of table `event`. */
 export type BlockColumns = [...BlockMetaColumns, value: Uint8Array];
 
+/** The size of the numbers before each block in a backup: see {@linkcode packedBlocks}. */
 const PACKED_PREFIX_BYTES = 24;
 
+/** The position and `value_crc` of a block, as input for its checksum. Reused for all blocks. */
 const sealed = Buffer.alloc(12);
 const valueWriter = new Writer();
 
@@ -176,6 +178,7 @@ export class BlockMeta {
     }
     this.position = position;
     this.meta = meta;
+    // `meta` begins with the distance from the row's position to its last version.
     this.last = position + new Reader(meta).packedSint64();
   }
 

@@ -127,8 +127,9 @@ export function chooseNodes<T extends NodeLocation>(
 }
 
 /**
- * For a group of 1 to `replicasMax` replicas: a zone whose loss would stop it, once
- * the balancer has spread them; "" if there is none. The result is shorter if the cluster has too
+ * Tells how many replicas a group needs to survive the loss of any zone. Element `n - 1` of the
+ * result is a zone whose loss would stop a group of `n` replicas, once the balancer has spread
+ * them; "" if there is none. The result has `replicasMax` elements, or fewer if the cluster has too
  * few nodes that aren't draining.
  */
 export function fatalZonesOf(
@@ -177,20 +178,20 @@ export function placeNewGroups(
     const sum = evenness.fullness(node.amounts);
     fullness.set(node, sum / (1 + sum));
   }
-  const members = new Map(fullness);
-  const leaders = new Map(fullness);
+  const replicaCosts = new Map(fullness);
+  const leaderCosts = new Map(fullness);
   const choice = {
     count: replicas,
-    cost: (node: PlannedNode) => members.get(node)!,
+    cost: (node: PlannedNode) => replicaCosts.get(node)!,
   };
   return Array.from({ length: groups }, () => {
     const given = chooseNodes(available, choice);
     if (given.length === 0) return [];
-    given.sort((a, b) => leaders.get(a)! - leaders.get(b)!);
+    given.sort((a, b) => leaderCosts.get(a)! - leaderCosts.get(b)!);
     const chosen = chooseNodes(staying, { ...choice, given });
     for (const [at, node] of chosen.entries()) {
-      members.set(node, members.get(node)! + 1);
-      if (at === 0) leaders.set(node, leaders.get(node)! + 1);
+      replicaCosts.set(node, replicaCosts.get(node)! + 1);
+      if (at === 0) leaderCosts.set(node, leaderCosts.get(node)! + 1);
     }
     return chosen.map(({ host }) => host);
   });
