@@ -8,6 +8,7 @@
 
 import { CORE_MUTANTS } from "../tests/explore/mutants.ts";
 import { type Mutant, MUTANTS } from "../tests/sim/mutants.ts";
+import { TREE_MUTANTS } from "../tests/store/lsm/mutants.ts";
 import { TEST_V8_FLAGS } from "./test_v8_flags.ts";
 
 const FLAGS = `-q --no-prompt --v8-flags=${TEST_V8_FLAGS}`;
@@ -46,8 +47,12 @@ export async function runMutants(
   options: Options,
 ): Promise<void> {
   const ofCore = MUTANTS.filter(({ file }) => file.startsWith("replicate"));
-  const mutants = (options.isSearch ? [...ofCore, ...CORE_MUTANTS] : MUTANTS)
-    .filter(({ name }) => names.length === 0 || names.includes(name));
+  const all = options.isSearch
+    ? [...ofCore, ...CORE_MUTANTS]
+    : [...MUTANTS, ...TREE_MUTANTS];
+  const mutants = all.filter(({ name }) =>
+    names.length === 0 || names.includes(name)
+  );
   const remaining = mutants.values();
   const copies = Math.min(navigator.hardwareConcurrency, mutants.length);
   let caught = 0;
@@ -85,7 +90,7 @@ async function judge(
   const verdict = options.isSearch
     ? await search(copy)
     : test !== undefined
-    ? await runTest(test, copy)
+    ? await runTest(test, copy, mutant)
     : await simulate(mutant, copy, options);
   Deno.writeTextFileSync(path, source);
   if (verdict.control === undefined) return verdict;
@@ -119,11 +124,20 @@ async function simulate(
   };
 }
 
-async function runTest(file: string, copy: string): Promise<Verdict> {
+async function runTest(
+  file: string,
+  copy: string,
+  { assertion }: Mutant,
+): Promise<Verdict> {
   const args = `${TEST} ${file}`;
-  return (await run(args, copy)).success
-    ? survived(`${file} passes`)
-    : { isCaught: true, text: `${file} fails`, control: args };
+  const { success, text } = await run(args, copy);
+  if (success) return survived(`${file} passes`);
+  if (
+    assertion !== undefined && !text.includes(`AssertionError: ${assertion}`)
+  ) {
+    return survived(`${file} fails, but not with "${assertion}"`);
+  }
+  return { isCaught: true, text: assertion ?? `${file} fails`, control: args };
 }
 
 async function search(copy: string): Promise<Verdict> {

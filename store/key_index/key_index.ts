@@ -417,6 +417,10 @@ export class KeyIndex {
 
   /** Forgets the versions that were replaced up to a revision. Call it before their removal. */
   forgetReplaced(revision: number): void {
+    assert(
+      revision >= this.#horizon.revision,
+      "The horizon moves back to versions that merges may have dropped",
+    );
     this.#horizon.revision = revision;
     this.#file.changed();
   }
@@ -559,6 +563,11 @@ export class KeyIndex {
   }
 
   #save(): Manifest {
+    const { keys, dataKeys } = this.#totals;
+    assert(
+      dataKeys >= 0 && dataKeys <= keys - this.#entries.count,
+      "The totals of the key index contradict each other",
+    );
     return {
       lastId: this.#file.lastId,
       keys: this.#keys.save(),

@@ -9,6 +9,7 @@
  * @module
  */
 
+import { assert } from "../../base/errors.ts";
 import { type Meter, stepsOf } from "../../base/work.ts";
 import type { PageFile } from "../lsm/page_file.ts";
 import { type LogState, PageLog } from "../lsm/page_log.ts";
@@ -51,6 +52,8 @@ export class ObsoleteRows {
   /** The entries of the current removal, as {@linkcode positions} has counted them. */
   #dueEntries: DeletedEntries = { count: 0, keyBytes: 0 };
   #removedRevision: number;
+  /** The highest revision among the records that this object has added. */
+  #highestRevision = 0;
 
   /** `onForgotten` gets the deleted entries whose history a removal has ended. */
   constructor(
@@ -71,14 +74,16 @@ export class ObsoleteRows {
 
   /** `revision` must be above the revision of every removal that has begun. */
   add(position: number, revision: number): void {
-    this.#log.writer.varint(revision);
+    // A reader would take the record for an entry, and misread the rest of the page.
+    assert(position > 0, "An obsolete row has no position");
+    this.#beginRecord(revision);
     this.#log.writer.varint(position);
     this.#log.endRecord();
   }
 
   /** Like {@linkcode add}, for a deleted entry, which counts for merges and quotas until then. */
   addEntry(keyBytes: number, revision: number): void {
-    this.#log.writer.varint(revision);
+    this.#beginRecord(revision);
     this.#log.writer.varint(0);
     this.#log.writer.varint(keyBytes);
     this.#log.endRecord();
@@ -132,6 +137,16 @@ export class ObsoleteRows {
       if (meter(bytes)) return true;
     }
     return false;
+  }
+
+  /** A removal stops reading at the first page that is too new, and would miss a late record. */
+  #beginRecord(revision: number): void {
+    assert(
+      revision >= this.#highestRevision - 1,
+      "The obsolete rows are out of order",
+    );
+    this.#highestRevision = Math.max(this.#highestRevision, revision);
+    this.#log.writer.varint(revision);
   }
 
   /**

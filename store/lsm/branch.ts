@@ -5,6 +5,7 @@
  * @module
  */
 
+import { assert } from "../../base/errors.ts";
 import type { Key } from "../range.ts";
 import type { ByteReader } from "./buffers.ts";
 import type { Summary } from "./layer.ts";
@@ -41,12 +42,21 @@ export function writeBranch(
   batch: PageBatch,
   children: readonly FencedChild[],
 ): FencedChild {
+  const { fence, child: first } = children[0]!;
   const builder = new PageBuilder();
   const { values } = builder;
   let revision = 0;
   let effectiveItems = 0;
   let addedKeys = 0;
   for (const { fence, child } of children) {
+    assert(
+      child.height === first.height,
+      "The children of a branch have different heights",
+    );
+    assert(
+      Math.abs(child.addedKeys) <= child.effectiveItems,
+      "A page adds or removes more keys than it has items",
+    );
     values.varint(child.page);
     values.varint(child.height);
     values.varint(child.revision);
@@ -58,7 +68,6 @@ export function writeBranch(
     effectiveItems += child.effectiveItems;
     addedKeys += child.addedKeys;
   }
-  const { fence, child: first } = children[0]!;
   const page = batch.add(builder.finish());
   const height = first.height + 1;
   return {

@@ -11,9 +11,15 @@
  * consumed pages, and moves the boundary, all in one step. So the disk never holds much twice, and
  * after a crash, the merge continues at its boundary.
  *
+ * Assertions check the order, the heights and the counts of a segment while it is still in memory,
+ * so a defect stops the node before the merge has freed its inputs. They check only what the merge
+ * does, and not whether its inputs agree with each other. A fault that is on the disk already would
+ * otherwise stop the node after each start, and nothing could repair or rescue the replica.
+ *
  * @module
  */
 
+import { assert } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { type Key, NO_END } from "../range.ts";
@@ -23,7 +29,7 @@ import { MergedItem } from "./merged_item.ts";
 import { MergingIterator } from "./merging_iterator.ts";
 import { PageBatch, type PageFile } from "./page_file.ts";
 import { Run } from "./run.ts";
-import { SegmentWriter } from "./segment_writer.ts";
+import { type SegmentCounts, SegmentWriter } from "./segment_writer.ts";
 import { separator } from "./sorted_page.ts";
 import { type Horizon, logicalBytesOf } from "./version.ts";
 
@@ -97,12 +103,18 @@ export class Merge {
       lastKey: "",
       consumed: 0,
       kept: 0,
+      counts: { versions: 0, addedKeys: 0 },
     };
     while (this.#step(progress)) yield;
 
     const { iterator: { item: next }, lastKey, consumed, kept } = progress;
     const end = next === null ? NO_END : separator(lastKey, next.key);
+    assert(
+      lastKey < end && end <= (next?.key ?? NO_END),
+      "The boundary of a merge isn't between its last key and its next key",
+    );
     const segment = writer.finish();
+    writer.assertCounts(progress.counts);
     if (segment !== null) {
       const root = this.output?.rootWith(segment, batch) ?? segment.child;
       this.output = new Run(file, {
@@ -142,7 +154,7 @@ export class Merge {
 
   /** Adds some keys to the segment. Returns false if the segment is complete. */
   #step(progress: SegmentProgress): boolean {
-    const { batch, writer, iterator } = progress;
+    const { batch, writer, iterator, counts } = progress;
     const { leafBytes, fanout } = batch.file.sizes;
     const segmentBytes = fanout * leafBytes;
     const stepEnd = progress.consumed + STEP_LEAVES * leafBytes;
@@ -157,6 +169,9 @@ export class Merge {
       while (iterator.advance()) items.push(iterator.item);
       const merged = new MergedItem(items, batch, this.#context.horizon);
       if (merged.keptCount > 0) writer.add(merged);
+      counts.versions += merged.keptCount;
+      counts.addedKeys += Number(items[0]!.exists) -
+        Number(items.at(-1)!.existed);
       progress.lastKey = items[0]!.key;
       const logicalBytes = logicalBytesOf(progress.lastKey.length);
       progress.consumed += merged.inputCount * logicalBytes;
@@ -177,4 +192,5 @@ interface SegmentProgress {
   /** The logical bytes of the versions that the merge has read for the segment, and has kept. */
   consumed: number;
   kept: number;
+  readonly counts: SegmentCounts;
 }

@@ -4,14 +4,23 @@
  * @module
  */
 
+import { assert } from "../../base/errors.ts";
 import type { Key } from "../range.ts";
 import { filterOf, type PrefixExtractor } from "./bloom_filter.ts";
-import { type FencedChild, writeBranch } from "./branch.ts";
+import { type FencedChild, FILTER_OFFSETS, writeBranch } from "./branch.ts";
 import { encoded } from "./encoded_key.ts";
 import type { PageBatch } from "./page_file.ts";
 import { PageBuilder, separator } from "./sorted_page.ts";
 import { type NewItem, writeItem } from "./stored_item.ts";
 import { isPut } from "./version.ts";
+
+/** What a segment must hold, according to the merge that has read its items. */
+export interface SegmentCounts {
+  /** Includes the versions in overflow pages. */
+  versions: number;
+  /** The number of keys that the items add, less the number that they remove. */
+  addedKeys: number;
+}
 
 export class SegmentWriter {
   readonly #batch: PageBatch;
@@ -24,6 +33,7 @@ export class SegmentWriter {
   #fence: Key;
   #summary = { revision: 0, effectiveItems: 0, addedKeys: 0 };
   #lastKey = "";
+  #versions = 0;
 
   /** `fence` must sort after all earlier keys of the run, and not after the segment's first key. */
   constructor(
@@ -42,8 +52,9 @@ export class SegmentWriter {
   add(item: NewItem): void {
     const newest = item.versions[0]!;
     const { key } = newest;
-    // The merge's boundary may be most of a key that the merge has dropped, which must not stay.
     const isFirst = this.#leaves.length + this.#builder.count === 0;
+    assert(!isFirst || key >= this.#fence, "A segment begins before its fence");
+    // The merge's boundary may be most of a key that the merge has dropped, which must not stay.
     if (isFirst && !key.startsWith(this.#fence)) {
       this.#fence = separator(this.#fence, key);
     }
@@ -54,6 +65,8 @@ export class SegmentWriter {
       this.#builder.add(key);
     }
     this.#lastKey = key;
+    this.#versions += item.versions.length;
+    for (const { count } of item.overflows) this.#versions += count;
     const summary = this.#summary;
     summary.revision = Math.max(summary.revision, newest.modRevision);
     summary.effectiveItems += Number(isPut(newest) || item.existed);
@@ -66,9 +79,29 @@ export class SegmentWriter {
     if (this.#builder.count === 0) return null;
     this.#endLeaf();
     const segment = writeBranch(this.#batch, this.#leaves);
-    this.#batch.add(filterOf(this.#keyHashes));
-    this.#batch.add(filterOf(this.#prefixHashes));
+    const keyFilter = this.#batch.add(filterOf(this.#keyHashes));
+    const prefixFilter = this.#batch.add(filterOf(this.#prefixHashes));
+    const { page } = segment.child;
+    assert(
+      keyFilter === page + FILTER_OFFSETS.keys &&
+        prefixFilter === page + FILTER_OFFSETS.prefixes,
+      "The filters of a segment aren't where reads look for them",
+    );
     return segment;
+  }
+
+  /** Call after {@linkcode finish}, and before the batch is applied. */
+  assertCounts(expected: SegmentCounts): void {
+    assert(
+      this.#versions === expected.versions,
+      "A segment has another number of versions than its merge has kept",
+    );
+    let addedKeys = 0;
+    for (const { child } of this.#leaves) addedKeys += child.addedKeys;
+    assert(
+      addedKeys === expected.addedKeys,
+      "A merge changes the number of existing keys",
+    );
   }
 
   #addToFilters(key: Key): void {

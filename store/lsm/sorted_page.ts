@@ -13,6 +13,7 @@
  * @module
  */
 
+import { assert } from "../../base/errors.ts";
 import { type Key, NO_END } from "../range.ts";
 import { ByteReader, ByteWriter } from "./buffers.ts";
 import { encoded, type EncodedKey } from "./encoded_key.ts";
@@ -138,6 +139,10 @@ export class PageBuilder {
     const prefixBytes = count === 0
       ? key.length
       : encoded(key).sharedBytes(this.#keys.view, 0, this.#prefixBytes);
+    assert(
+      count === 0 || this.#isAfterLast(key, prefixBytes),
+      "The keys of a page are out of order",
+    );
     const keyBytes = this.#keys.length + key.length;
     const bytes = tableBytes(count + 1, 2) + keyBytes - count * prefixBytes +
       this.values.length;
@@ -178,6 +183,10 @@ export class PageBuilder {
       );
     }
     setNumber(page.view, 1 + count, valuesStart);
+    assert(
+      page.length === valuesStart,
+      "The values of a page don't begin where its keys end",
+    );
     page.copy(values.view, 0, valueBytes);
 
     values.written().copyWithin(0, valueBytes);
@@ -186,6 +195,13 @@ export class PageBuilder {
     this.#keyOffsets = [0];
     this.#valueOffsets = [0];
     return page.written();
+  }
+
+  /** True if a key sorts after the page's last key, with which it shares `prefixBytes` or more. */
+  #isAfterLast(key: Key, prefixBytes: number): boolean {
+    const { view, length } = this.#keys;
+    const start = this.#keyOffsets[this.count - 1]!;
+    return encoded(key).compare(view, start, length - start, prefixBytes) > 0;
   }
 }
 

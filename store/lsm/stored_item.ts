@@ -6,6 +6,7 @@
  * @module
  */
 
+import { assert } from "../../base/errors.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import { ByteReader, ByteWriter } from "./buffers.ts";
 import {
@@ -41,6 +42,7 @@ export function writeItem(
   );
   writeVersion(writer, newest);
   if (!hasHistory) return;
+  assertNewestFirst({ versions, overflows });
   writer.varint(versions.length);
   for (let at = 1; at < versions.length; at++) {
     writeVersion(writer, versions[at]!);
@@ -50,6 +52,25 @@ export function writeItem(
     writer.varint(page);
     writer.varint(count);
     writer.varint(oldestRevision);
+  }
+}
+
+/**
+ * Reads take the first version that is old enough, so they depend on this order. Revisions may be
+ * equal, because an entry of a secondary index can change twice in one revision.
+ */
+function assertNewestFirst({ versions, overflows }: VersionList): void {
+  let newer = Infinity;
+  for (const { modRevision } of versions) {
+    assert(modRevision <= newer, "The versions of a key are out of order");
+    newer = modRevision;
+  }
+  for (const { oldestRevision } of overflows) {
+    assert(
+      oldestRevision <= newer,
+      "The overflow pages of a key are out of order",
+    );
+    newer = oldestRevision;
   }
 }
 
@@ -72,6 +93,7 @@ export function writeOverflow(
   batch: PageBatch,
   versions: readonly KeyVersion[],
 ): OverflowPage {
+  assertNewestFirst({ versions, overflows: [] });
   const writer = new ByteWriter();
   for (const version of versions) writeVersion(writer, version);
   return {

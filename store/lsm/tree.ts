@@ -15,6 +15,7 @@
  * @module
  */
 
+import { assert } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
 import { type Key, type KeyVersion, NO_END } from "../range.ts";
@@ -129,6 +130,10 @@ export class Tree implements TreeFigures {
 
   /** Writes the buffer of the log, and returns the tree's part of the manifest. */
   save(): TreeState {
+    assert(
+      this.#frozen !== null || this.#log.first === this.#activePage,
+      "The log of a tree doesn't begin with its oldest memtable",
+    );
     const parts = this.#parts.map((part) => {
       if (part instanceof Run) return part.state;
       const runs = part.inputs.filter((input) => input instanceof Run).map((

@@ -1,6 +1,7 @@
 /**
  * Plants a defect in the merges of all key indexes of this process. The wrong pages have correct
- * checksums, so only a check of the keys can notice the defect.
+ * checksums, and the defect gets past the merge's own counts, so only a check of the keys can
+ * notice it.
  *
  * @module
  */
@@ -28,7 +29,10 @@ export function plantMergeDefect(
   };
   SegmentWriter.prototype.add = function (item) {
     const written = defect.strikes < strikesMax ? change(item) : item;
-    if (written !== item) defect.strikes++;
+    if (written !== item) {
+      defect.strikes++;
+      this.assertCounts = () => {};
+    }
     if (written !== null) add.call(this, written);
   };
   return defect;

@@ -24,6 +24,8 @@ export interface Mutant {
    * it.
    */
   readonly test?: string;
+  /** With `test`: the assertion that must fail, by its message. No other failure counts. */
+  readonly assertion?: string;
 }
 
 export const MUTANTS: readonly Mutant[] = [

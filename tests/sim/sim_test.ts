@@ -13,6 +13,7 @@ import { Clock } from "./clock.ts";
 import { COUNTER, History, type Operation } from "./history.ts";
 import { checkCounts, countUp } from "./denokv_writes.ts";
 import { CORE_MUTANTS } from "../explore/mutants.ts";
+import { TREE_MUTANTS } from "../store/lsm/mutants.ts";
 import { MUTANTS } from "./mutants.ts";
 import { Oracle } from "./oracle.ts";
 import { type Fault, FAULTS, type PlanChanges, planOf } from "./plan.ts";
@@ -252,9 +253,9 @@ Deno.test("sim: the clock runs events by time, then in the order they were sched
 });
 
 needs(["read"], "sim: every mutant applies to the source", () => {
-  const broken = [...MUTANTS, ...CORE_MUTANTS].filter(({ file, find }) =>
-    Deno.readTextFileSync(file).split(find).length !== 2
-  );
+  const broken = [...MUTANTS, ...CORE_MUTANTS, ...TREE_MUTANTS].filter((
+    { file, find },
+  ) => Deno.readTextFileSync(file).split(find).length !== 2);
   assertEquals(broken.map(({ name }) => name), []);
 });
 
