@@ -161,3 +161,33 @@ clusterTest(
     await cluster.verified();
   },
 );
+
+clusterTest(
+  "key checks: a merge that writes keys out of order stops the node, and leaves its file intact",
+  ONE_NODE,
+  async (cluster) => {
+    const database = await createDatabase(cluster, {
+      name: "last",
+      replicas: 1,
+    });
+    const misplace = (item: NewItem) => {
+      const newest = item.versions[0]!;
+      if (newest.key !== database.name) return item;
+      return { ...item, versions: [{ ...newest, key: "a" }] };
+    };
+    {
+      using _defect = plantMergeDefect(misplace);
+      await using kv = await database.connect();
+      await kv.atomic().put(FILLER, "").put(database.name, "100").commit();
+      await cluster.logLine("node1", "node stops: broken invariant");
+    }
+    await cluster.stop("node1");
+    await cluster.restart("node1");
+    await cluster.verified();
+    assertEquals(
+      await valueAt(cluster, { id: "node1", database: database.name }),
+      "100",
+    );
+    assertEquals(cluster.output().includes(FAILED), false);
+  },
+);
