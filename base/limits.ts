@@ -399,6 +399,11 @@ export const LIMITS = {
   sortBytesMax: 48 * MIB,
   /** A connection may leave this much unread before its next reads wait. */
   connectionUnsentBytesMax: 8 * MIB,
+  /**
+   * etcd's gateway holds the JSON of a unary response back up to this size, to send it as one chunk
+   * of HTTP/1.1. All such responses together may take a quarter of `unsentBytesMax`.
+   */
+  gatewayChunkBytesMax: 4 * MIB,
   /** Large responses that a node sends at a time. One connection may have a quarter of them. */
   largeResponsesMax: 128,
   /**

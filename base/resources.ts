@@ -28,6 +28,8 @@ export interface OutputBudgets {
   readonly unsentBytes: Budget;
   readonly streamedBytes: Budget;
   readonly largeResponses: Budget;
+  /** The node's own budget, because a connection of HTTP/1.1 has only one call at a time. */
+  readonly heldBytes: Budget;
 }
 
 /**
@@ -36,7 +38,8 @@ export interface OutputBudgets {
  *
  * ```text
  *   requestBytes ── connection
- *   unsentBytes ── unsentRangeBytes ── streamedBytes ── connection ── its streamedBytes
+ *   unsentBytes ─┬─ unsentRangeBytes ── streamedBytes ── connection ── its streamedBytes
+ *                └─ heldBytes
  * ```
  */
 export class NodeResources {
@@ -69,6 +72,11 @@ export class NodeResources {
    * wait for this budget, so they pause first, and small reads never wait for them.
    */
   readonly streamedBytes: Budget;
+  /**
+   * The JSON that etcd's gateway holds back until its response is complete. It doesn't count for
+   * `streamedBytes`: a few slow readers fill that budget, and no response could then be held.
+   */
+  readonly heldBytes: Budget;
   /**
    * Slots for large responses that are being sent. They are limited because each holds its position
    * in the range, and up to a page of entries.
@@ -117,6 +125,7 @@ export class NodeResources {
     this.streamedBytes = this.unsentRangeBytes.child(
       STREAMED_PART * this.unsentRangeBytes.limit,
     );
+    this.heldBytes = this.unsentBytes.child(this.unsentBytes.limit / 4);
     this.sortedKeyBytes = budget(LIMITS.unsentBytesMax / 2);
     this.scheduler = scheduler;
     this.inflatedBytes = new TokenBucket(scheduler.clock, {
@@ -133,7 +142,12 @@ export class NodeResources {
     const largeResponses = this.largeResponses.child(
       bytesMax === Infinity ? Infinity : LIMITS.largeResponsesMax / 4,
     );
-    return { unsentBytes, streamedBytes, largeResponses };
+    return {
+      unsentBytes,
+      streamedBytes,
+      largeResponses,
+      heldBytes: this.heldBytes,
+    };
   }
 }
 

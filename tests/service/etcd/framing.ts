@@ -22,8 +22,12 @@ const CALL_TIMEOUT_MS = 30_000;
 /** etcd sends a `Content-Length` up to this size, and a chunk above it. */
 const UNCHUNKED_BYTES_MAX = 2048;
 
-/** `trailers` has the names of the headers that have ended the call, in their order. */
-export type FramedOutcome = Outcome & { readonly trailers: string };
+export type FramedOutcome = Outcome & {
+  /** The names of the headers that have ended the call, in their order. */
+  readonly trailers: string;
+  /** All messages of the response, with their prefixes. */
+  readonly body: Buffer;
+};
 
 /** Makes gRPC calls with one request and one response. */
 export class TrailerClient implements Disposable {
@@ -63,11 +67,14 @@ export class TrailerClient implements Disposable {
     const trailers = last.filter((_, at) => at % 2 === 0).join(", ");
     const code = Number(headerOf(last, "grpc-status"));
     const details = unescape(headerOf(last, "grpc-message") ?? "");
+    const body = Buffer.concat(pieces);
     if (code !== 0 || details !== "") {
-      return { ...this.#client.errorOf({ code, details }), trailers };
+      return { ...this.#client.errorOf({ code, details }), trailers, body };
     }
-    const response = decode(Buffer.concat(pieces).subarray(PREFIX_BYTES));
-    return { response, trailers };
+    const response = decode(
+      body.subarray(PREFIX_BYTES, PREFIX_BYTES + body.readUInt32BE(1)),
+    );
+    return { response, trailers, body };
   }
 
   /** Returns the connection. A new connection replaces one that the server has sent away. */
