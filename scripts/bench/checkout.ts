@@ -7,8 +7,9 @@
 import { resolve } from "node:path";
 import type { Client } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
+import { connectOf } from "../../tests/harness/other_checkout.ts";
 import type { Cleanup } from "./cleanup.ts";
-import { connectOf, timeoutMs } from "./dkv.ts";
+import { timeoutMs } from "./dkv.ts";
 
 export interface RunningCheckout {
   readonly cluster: TestCluster;

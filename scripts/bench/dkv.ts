@@ -5,10 +5,10 @@
  * @module
  */
 
-import { pathToFileURL } from "node:url";
 import { type Client, connect } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
+import { connectOf } from "../../tests/harness/other_checkout.ts";
 import { ETCD_DIALECT } from "./etcd.ts";
 import { CLIENTS, deploy, type System, type SystemName } from "./system.ts";
 import { type Dialect, unarySystem, type WireEntry } from "./unary.ts";
@@ -131,13 +131,6 @@ async function openNodes(
   }
   const findLeader = async () => cluster.ids.indexOf(await cluster.leader());
   return { all, addresses: cluster.addresses, findLeader };
-}
-
-/** The client library of a checkout. Default: this checkout. */
-export async function connectOf(dir?: string): Promise<typeof connect> {
-  if (dir === undefined) return connect;
-  const other = await import(`${pathToFileURL(dir)}/client/client.ts`);
-  return other.connect;
 }
 
 /**

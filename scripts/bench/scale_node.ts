@@ -13,6 +13,7 @@ import { type Client, unchecked } from "../../mod.ts";
 import { eventually, TestCluster } from "../../tests/harness/cluster.ts";
 import { peakBytesOf, type Work, workOf } from "../../tests/harness/memory.ts";
 import { ROOT } from "../../tests/harness/needs.ts";
+import { connectOf } from "../../tests/harness/other_checkout.ts";
 import { outputOf } from "../../tests/harness/outcome.ts";
 import {
   idOf,
@@ -23,7 +24,6 @@ import {
   userOf,
 } from "../../tests/harness/user_records.ts";
 import type { Cleanup } from "./cleanup.ts";
-import { connectOf } from "./dkv.ts";
 import type { ColdReadable } from "./scale_cold.ts";
 import type { Loadable } from "./scale_inserts.ts";
 

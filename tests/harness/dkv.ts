@@ -31,6 +31,8 @@ export interface RunOptions {
   /** Addresses it may connect to, besides the addresses in the permission set. */
   readonly net?: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
+  /** The absolute path of another checkout, whose command to run. Not with `inProcess`. */
+  readonly checkout?: string | undefined;
   /**
    * Run it in the process of the test, which is much cheaper, but ignores `permissions` and `net`.
    */
@@ -40,13 +42,14 @@ export interface RunOptions {
 /** The arguments with which `deno` runs the command. */
 export function denoArgs(
   args: readonly string[],
-  { permissions = "dkv", net = [] }: RunOptions = {},
+  { permissions = "dkv", net = [], checkout }: RunOptions = {},
 ): string[] {
+  const root = checkout === undefined ? ROOT : `${checkout}/`;
   return [
     "run",
     "-q",
-    `--config=${ROOT}deno.json`,
-    `--lock=${ROOT}deno.lock`,
+    `--config=${root}deno.json`,
+    `--lock=${root}deno.lock`,
     "--frozen",
     "--no-prompt",
     "--cached-only",
@@ -55,7 +58,7 @@ export function denoArgs(
     `--v8-flags=${NODE_V8_FLAGS}`,
     `-P=${permissions}`,
     ...net.length > 0 ? [`--allow-net=${net.join(",")}`] : [],
-    `${ROOT}cli/main.ts`,
+    `${root}cli/main.ts`,
     ...args,
   ];
 }

@@ -1,19 +1,28 @@
 /**
- * Runs nodes with the code of another checkout, for benchmarks and tests of upgrades. Each
+ * Runs nodes and clients with the code of another checkout, for benchmarks and tests of upgrades. Each
  * `checkout` is an absolute path.
  *
  * @module
  */
 
 import { existsSync } from "node:fs";
+import { pathToFileURL } from "node:url";
 import { denoFlags, listed, type NodeSpec } from "../../cli/launch/launcher.ts";
 import { NODE_V8_FLAGS } from "../../cli/launch/node_flags.ts";
+import { connect } from "../../client/client.ts";
 import { outputOf } from "./outcome.ts";
 
 /** Downloads the packages that the nodes of a checkout need. */
 export async function fetchPackagesFor(checkout: string): Promise<void> {
   const args = ["cache", "-q", "--lock", "--frozen", "cli/main.ts", "node.ts"];
   await outputOf(args, { cwd: checkout });
+}
+
+/** The function `connect` of a checkout's client library. Default: this checkout. */
+export async function connectOf(checkout?: string): Promise<typeof connect> {
+  if (checkout === undefined) return connect;
+  const other = await import(`${pathToFileURL(checkout)}/client/client.ts`);
+  return other.connect;
 }
 
 /** The same node, with the program, the packages and the flags for V8 of a checkout. */
