@@ -51,6 +51,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "restarts, upgrades and rolls back all nodes, under load: --rounds 10 --nodes 4",
       "run tests/torture/restart.ts",
     ],
+    upgrade: [
+      "upgrades a cluster of the last release, under load from clients of both: --from ../last-release --minutes 15 --seed N",
+      "run tests/torture/upgrade/main.ts",
+    ],
     rollout: [
       "replaces all disks one by one, under load: --runs 10 --shards 64 --nodes 3",
       "run tests/torture/rollout.ts",

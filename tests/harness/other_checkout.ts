@@ -1,6 +1,6 @@
 /**
- * Runs nodes and clients with the code of another checkout, for benchmarks and tests of upgrades. Each
- * `checkout` is an absolute path.
+ * Runs nodes and clients with the code of another checkout, for benchmarks and tests of upgrades.
+ * Each `checkout` is an absolute path.
  *
  * @module
  */
