@@ -25,8 +25,6 @@ const UNCHUNKED_BYTES_MAX = 2048;
 export type FramedOutcome = Outcome & {
   /** The names of the headers that have ended the call, in their order. */
   readonly trailers: string;
-  /** All messages of the response, with their prefixes. */
-  readonly body: Buffer;
 };
 
 /** Makes gRPC calls with one request and one response. */
@@ -42,8 +40,17 @@ export class TrailerClient implements Disposable {
   async tryCall(
     name: string,
     request: object,
-    { metadata = [] }: { metadata?: HeaderPairs } = {},
+    options: { metadata?: HeaderPairs } = {},
   ): Promise<FramedOutcome> {
+    return (await this.exchange(name, request, options)).outcome;
+  }
+
+  /** Like `tryCall`. `body` has all messages of the response, with their prefixes. */
+  async exchange(
+    name: string,
+    request: object,
+    { metadata = [] }: { metadata?: HeaderPairs } = {},
+  ): Promise<{ outcome: FramedOutcome; body: Buffer }> {
     const { path, encode, decode } = this.#client.codecOf(name);
     const headers = [
       ...[":authority", this.#client.address, "te", "trailers"],
@@ -69,12 +76,13 @@ export class TrailerClient implements Disposable {
     const details = unescape(headerOf(last, "grpc-message") ?? "");
     const body = Buffer.concat(pieces);
     if (code !== 0 || details !== "") {
-      return { ...this.#client.errorOf({ code, details }), trailers, body };
+      const error = this.#client.errorOf({ code, details });
+      return { outcome: { ...error, trailers }, body };
     }
     const response = decode(
       body.subarray(PREFIX_BYTES, PREFIX_BYTES + body.readUInt32BE(1)),
     );
-    return { response, trailers, body };
+    return { outcome: { response, trailers }, body };
   }
 
   /** Returns the connection. A new connection replaces one that the server has sent away. */

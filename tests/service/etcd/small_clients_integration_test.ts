@@ -79,7 +79,7 @@ async function checkOldGateway(
   for (const valueBytes of [70_000, 1_000_000]) {
     const request = { key: bytes("large"), value: new Uint8Array(valueBytes) };
     await client.tryCall("KV.Put", request, { metadata });
-    const { body } = await client.tryCall("KV.Range", { key: request.key }, {
+    const { body } = await client.exchange("KV.Range", { key: request.key }, {
       metadata: [...metadata, "dkv-send-twice", "1"],
     });
     const half = body.length / 2;
