@@ -3,7 +3,7 @@
  * inside SQLite. `disk/blocking_syncs_test.ts` lists the occasions on which a node may block.
  */
 
-import { assertEquals, assertGreater } from "@std/assert";
+import { assertEquals, assertGreater, assertLess } from "@std/assert";
 import { randomBytes } from "node:crypto";
 import { basename } from "node:path";
 import { KIB, MIB } from "../../base/limits.ts";
@@ -13,6 +13,8 @@ import { eventually, PATIENT, TestCluster } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import { tempDir } from "../harness/needs.ts";
 import { programTest } from "../harness/programs.ts";
+import type { Message } from "../service/etcd/client.ts";
+import { GatewayClient } from "../service/etcd/gateway_client.ts";
 
 const TIMEOUT_MS = 90_000;
 
@@ -48,6 +50,10 @@ function open(cluster: TestCluster, database = "default") {
   return connect(cluster.addresses, { database, timeoutMs: TIMEOUT_MS });
 }
 
+function etcdOf(cluster: TestCluster): GatewayClient {
+  return new GatewayClient(`http://${cluster.address("node1")}`);
+}
+
 /** The size of the files of all databases but `default`, on the node where they are largest. */
 function databaseBytes(cluster: TestCluster): number {
   const sizes = cluster.ids.map((id) =>
@@ -70,6 +76,16 @@ const WORK: Record<string, (cluster: TestCluster) => Promise<unknown>> = {
     await using kv = await open(cluster);
     for (let n = 0; n < 400; n++) await kv.put(`${n}`, randomBytes(60 * KIB));
     await kv.deleteRange({ prefix: "" });
+  },
+  async "etcd's Defragment"(cluster) {
+    const etcd = etcdOf(cluster);
+    const { header } = await etcd.call("KV.Put", { key: Uint8Array.of(1) });
+    await etcd.call("KV.Compact", {
+      revision: (header as Message)["revision"],
+    });
+    await etcd.call("Maintenance.Defragment");
+    const { dbSize } = await etcd.call("Maintenance.Status");
+    assertLess(Number(dbSize), MIB);
   },
   async "creating a database"(cluster) {
     await using admin = await open(cluster);
@@ -136,6 +152,8 @@ programTest(
     });
     const newSyncs = watchSyncs(cluster, prefix);
     await cluster.agreed();
+    // Deno may sync its cache of compiled code when the first call makes the node load etcd's API.
+    await etcdOf(cluster).call("Maintenance.Status");
     assertGreater(newSyncs().length, 0, "The trace lacks the syncs of a start");
     for (const [name, work] of Object.entries(WORK)) {
       await t.step(name, async () => {

@@ -5,10 +5,8 @@ import { LIMITS, MIB } from "../../base/limits.ts";
 import type { LogFields } from "../../base/log.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
-import {
-  DiskMaintenance,
-  type ReplicaWithFile,
-} from "../../cluster/disk_maintenance.ts";
+import { DiskMaintenance } from "../../cluster/disk_maintenance.ts";
+import type { ReplicaWithFile } from "../../cluster/defragment.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
 import { ManualClock } from "../harness/manual_clock.ts";

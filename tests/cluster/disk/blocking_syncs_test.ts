@@ -26,6 +26,7 @@ const MAY_BLOCK: Readonly<Record<string, readonly string[]>> = {
     "disk/sqlite: close",
   ],
   "the disk is full, or nearly full": [
+    "defragment: #returnSpace",
     "disk/commits: #commit",
     "disk/commits: #tryWriting",
     "disk/replica_storage: tryCommit",
@@ -42,9 +43,6 @@ const MAY_BLOCK: Readonly<Record<string, readonly string[]>> = {
   "the worker for checkpoints has failed": [
     "disk/wal: checkpointIfDue",
     "disk/wal: shrink",
-  ],
-  "an operator calls etcd's Defragment": [
-    "disk_maintenance: defragment",
   ],
   "never, because a draft has no syncs": ["disk/draft: #commit"],
   "when a function that is listed above calls them": [
