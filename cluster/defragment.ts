@@ -12,6 +12,7 @@ import { SHRINK_BYTES_MAX } from "./disk/commits.ts";
 import { type DiskSteps, runDiskSteps } from "./disk/disk_steps.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import { PAGE_BYTES } from "./disk/schema.ts";
+import type { ShrinkOutcome } from "./disk/wal.ts";
 import type { ShrinkableReplica } from "./file_shrinker.ts";
 import { mergeInBackground } from "./group/background_merge.ts";
 
@@ -120,10 +121,13 @@ class Defragmentation {
     return file.freeBytes < before;
   }
 
-  /** True while a reader keeps the write-ahead log from being copied. */
+  /**
+   * True while a reader keeps much of the write-ahead log from being copied. On a busy replica, a
+   * checkpoint now and then stops a little short without any such reader.
+   */
   get #isWalHeldUp(): boolean {
     const { wal } = this.#disk.rows.file;
-    return wal.isPinned || wal.isHeldUp;
+    return wal.isPinned || (wal.isHeldUp && wal.hasBacklog);
   }
 
   /** Commits, and returns the space of the write-ahead log and of some free pages. */
@@ -138,12 +142,13 @@ class Defragmentation {
     }
     for (let attempts = 0; attempts < WAL_ATTEMPTS_MAX; attempts++) {
       yield* this.#commit();
-      while (!disk.isInEntry && commits.shrinkWal() === "shrinking") {
+      let outcome: ShrinkOutcome;
+      do {
+        outcome = disk.isInEntry ? "blocked" : commits.shrinkWal();
         yield* disk.awaitDisk();
-      }
-      if (!file.isDirty) break;
+      } while (outcome === "shrinking");
+      if (outcome === "empty") return;
     }
-    yield* disk.awaitDisk();
   }
 
   /** Waits for the next commit, whoever makes it, unless the disk is full or the file is frozen. */

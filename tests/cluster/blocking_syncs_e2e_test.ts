@@ -77,15 +77,21 @@ const WORK: Record<string, (cluster: TestCluster) => Promise<unknown>> = {
     for (let n = 0; n < 400; n++) await kv.put(`${n}`, randomBytes(60 * KIB));
     await kv.deleteRange({ prefix: "" });
   },
-  async "etcd's Defragment"(cluster) {
+  async "etcd's Defragment, while clients write"(cluster) {
     const etcd = etcdOf(cluster);
     const { header } = await etcd.call("KV.Put", { key: Uint8Array.of(1) });
     await etcd.call("KV.Compact", {
       revision: (header as Message)["revision"],
     });
-    await etcd.call("Maintenance.Defragment");
+    await using kv = await open(cluster);
+    let isOver = false;
+    const writing = times(8, async (at) => {
+      while (!isOver) await kv.put(`${at}`, "");
+    });
+    await etcd.call("Maintenance.Defragment").finally(() => isOver = true);
+    await writing;
     const { dbSize } = await etcd.call("Maintenance.Status");
-    assertLess(Number(dbSize), MIB);
+    assertLess(Number(dbSize), 4 * MIB);
   },
   async "creating a database"(cluster) {
     await using admin = await open(cluster);
