@@ -153,7 +153,7 @@ export async function startNode(
     ? readConfig(options.config)
     : parseConfig(configText(options), "startNode");
   const { address } = nodeOf(config, id);
-  const { Logger } = await import("./base/log.ts");
+  const { Logger } = await import("./base/monitoring/log.ts");
   // As a rejection, an error of the program's callback costs only the line, and not the node.
   const sink = async (line: string) => void await log(line);
   const logger = new Logger({ node: id, sink });

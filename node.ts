@@ -19,14 +19,14 @@
  * @module
  */
 
-import { memoryLimitOf } from "./base/memory.ts";
+import { memoryLimitOf } from "./base/resources/memory.ts";
 import { checkPlatform } from "./base/platform.ts";
-import { SYSTEM_CLOCK } from "./base/clock.ts";
-import { allSteps, Scheduler, type Steps } from "./base/scheduler.ts";
+import { SYSTEM_CLOCK } from "./base/time/clock.ts";
+import { allSteps, Scheduler, type Steps } from "./base/resources/scheduler.ts";
 import { type Config, nodeOf } from "./base/config.ts";
 import { AssertionError, DkvError } from "./base/errors.ts";
 import { watchFreezes } from "./base/freezes.ts";
-import { LISTENING, type Logger } from "./base/log.ts";
+import { LISTENING, type Logger } from "./base/monitoring/log.ts";
 import { mayReach, processEnvironment } from "./cluster/environment.ts";
 import { serveEarlyDialers } from "./cluster/peer/early_dialers.ts";
 import type { Peers } from "./cluster/peer/peers.ts";

@@ -32,10 +32,10 @@
  * @module
  */
 import { assert } from "./base/errors.ts";
-import type { Steps } from "./base/scheduler.ts";
-import type { StepTimer } from "./base/step_timer.ts";
+import type { Steps } from "./base/resources/scheduler.ts";
+import type { StepTimer } from "./base/resources/step_timer.ts";
 import { hasVersion14 } from "./base/version.ts";
-import { WORK } from "./base/work.ts";
+import { WORK } from "./base/resources/work.ts";
 import type { WriteId } from "./proto/generated/kvstore.ts";
 import { refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
@@ -99,7 +99,7 @@ export type { OperationResult, Result } from "./store/result.ts";
 export { EMPTY_STATE } from "./store/rows.ts";
 export type { Rows, StoreState } from "./store/rows.ts";
 
-/** The units of work (`base/work.ts`) that one step of a merge takes. */
+/** The units of work (`base/resources/work.ts`) that one step of a merge takes. */
 const MERGE_STEP_WORK = 250;
 
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */

@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { OutputBudgets } from "./resources.ts";
+import type { OutputBudgets } from "./resources/resources.ts";
 
 /** The call of a client that a read is for. */
 export interface CallHandle {

@@ -9,17 +9,8 @@
 
 import { createHash } from "node:crypto";
 import { z } from "zod";
-import {
-  addressProblem,
-  canonicalAddress,
-  isAddress,
-  isLoopback,
-  isNetwork,
-  listenProblem,
-  normalHost,
-} from "./address.ts";
+import { counted } from "./encoding/text.ts";
 import { DkvError } from "./errors.ts";
-import { type HostPort, splitHostPort } from "./host_port.ts";
 import {
   checkedString,
   checkJson,
@@ -28,7 +19,16 @@ import {
   show,
 } from "./json_schema.ts";
 import { KIB, LIMITS, MIB, NAME_REGEXP } from "./limits.ts";
-import { counted } from "./text.ts";
+import {
+  addressProblem,
+  canonicalAddress,
+  isAddress,
+  isLoopback,
+  isNetwork,
+  listenProblem,
+  normalHost,
+} from "./network/address.ts";
+import { type HostPort, splitHostPort } from "./network/host_port.ts";
 
 const TIB = MIB * MIB;
 const MINUTE_MS = 60_000;

@@ -5,8 +5,8 @@
  * @module
  */
 
+import { textOfKey } from "./encoding/latin1.ts";
 import { ERROR_TABLE, type ErrorClass } from "./error_table.ts";
-import { textOfKey } from "./latin1.ts";
 import { isError } from "./realms.ts";
 
 /** A bug in dkv, never a mistake of the caller. */

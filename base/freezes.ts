@@ -13,7 +13,7 @@
  * @module
  */
 
-import type { Cancel } from "./clock.ts";
+import type { Cancel } from "./time/clock.ts";
 import {
   AWAKE_MS,
   HAS_STARTED,

@@ -5,7 +5,7 @@
  */
 
 import { z } from "zod";
-import { withoutSecrets } from "./text.ts";
+import { withoutSecrets } from "./encoding/text.ts";
 
 /** The path of a field, such as `["nodes", 0, "id"]`; empty for the whole value. */
 export type FieldPath = readonly PropertyKey[];

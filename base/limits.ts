@@ -1,8 +1,8 @@
 /**
  * The limits of everything that clients or peers could make grow without bound. They are the same
- * in every cluster, but a node with little memory takes a share of some (`resources.ts`).
- * `config.ts` has the settings that a cluster can choose. The tables of
- * `docs/reference/limits.md` are generated from this file, with its comments.
+ * in every cluster, but a node with little memory takes a share of some
+ * (`base/resources/resources.ts`). `config.ts` has the settings that a cluster can choose. The
+ * tables of `docs/reference/limits.md` are generated from this file, with its comments.
  *
  * @module
  */

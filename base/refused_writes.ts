@@ -15,8 +15,8 @@
  * @module
  */
 
+import type { Key } from "./encoding/latin1.ts";
 import { DkvError, hasCode } from "./errors.ts";
-import type { Key } from "./latin1.ts";
 
 /** Changes some keys in one transaction. */
 export type WriteTogether = (keys: readonly Key[]) => Promise<void>;

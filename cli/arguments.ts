@@ -11,7 +11,7 @@
  */
 
 import { parseArgs } from "@std/cli/parse-args";
-import { listed } from "../base/text.ts";
+import { listed } from "../base/encoding/text.ts";
 import { UsageError } from "./exit.ts";
 import { type Flags, invalid, type ValuesOf, variableOf } from "./flags.ts";
 import { readVariable } from "./terminal.ts";

@@ -7,8 +7,8 @@
 import { dirname } from "node:path";
 import { format as formatBytes } from "@std/fmt/bytes";
 import { DkvError } from "../base/errors.ts";
-import { collectGarbage } from "../base/garbage.ts";
-import { counted, formatCount, formatTime } from "../base/text.ts";
+import { collectGarbage } from "../base/resources/garbage.ts";
+import { counted, formatCount, formatTime } from "../base/encoding/text.ts";
 import { Admin } from "../client/admin.ts";
 import type { Client } from "../client/client.ts";
 import { isOutage } from "../client/transport/retry.ts";

@@ -13,10 +13,10 @@
 import { dirname } from "node:path";
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { existsSync, rmSync, statSync } from "node:fs";
-import { isIpAddress } from "../base/address.ts";
 import type { Config } from "../base/config.ts";
-import { makeDirectory, writeTexts } from "../base/files.ts";
-import { hideDirectoryFromGit } from "../base/git_ignore.ts";
+import { makeDirectory, writeTexts } from "../base/files/files.ts";
+import { hideDirectoryFromGit } from "../base/files/git_ignore.ts";
+import { isIpAddress } from "../base/network/address.ts";
 import {
   certificatesIn,
   certificateWithKey,

@@ -5,7 +5,7 @@
  */
 
 import { DkvError, hasCode } from "../base/errors.ts";
-import { splitHostPort } from "../base/host_port.ts";
+import { splitHostPort } from "../base/network/host_port.ts";
 import { DEFAULT_ENDPOINTS } from "../client/transport/addresses.ts";
 import type { Client, NodeStatus } from "../client/client.ts";
 import { STALLED } from "../client/admin/cluster_summary.ts";

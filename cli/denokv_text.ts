@@ -15,7 +15,7 @@ import {
   type DenoKvValue,
   toDenoKvNumber,
 } from "../proto/formats/denokv_value.ts";
-import { escaped, printable } from "../base/text.ts";
+import { escaped, printable } from "../base/encoding/text.ts";
 
 /** Levels of nested objects to show; deeper ones are abbreviated. */
 const INSPECT_DEPTH = 8;

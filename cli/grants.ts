@@ -6,8 +6,8 @@
  * @module
  */
 
-import { fromLatin1, prefixEnd } from "../base/latin1.ts";
-import { decodeUtf8, printable } from "../base/text.ts";
+import { fromLatin1, prefixEnd } from "../base/encoding/latin1.ts";
+import { decodeUtf8, printable } from "../base/encoding/text.ts";
 import {
   type Permission,
   readRole,

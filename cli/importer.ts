@@ -15,12 +15,12 @@
  * @module
  */
 
-import { readPieces, replaceFile, writeAll } from "../base/files.ts";
-import { fromLatin1, type Key, toLatin1 } from "../base/latin1.ts";
+import { readPieces, replaceFile, writeAll } from "../base/files/files.ts";
+import { fromLatin1, type Key, toLatin1 } from "../base/encoding/latin1.ts";
 import { KIB, LIMITS, MIB } from "../base/limits.ts";
 import { allWrites } from "../base/outcome.ts";
 import { writeAccepted, writeRefused } from "../base/refused_writes.ts";
-import { counted } from "../base/text.ts";
+import { counted } from "../base/encoding/text.ts";
 import type { KeyValueRecord } from "../client/admin/export_format.ts";
 import type { Client } from "../client/client.ts";
 import { LowLevel } from "../client/low_level.ts";

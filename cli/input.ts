@@ -5,7 +5,7 @@
  */
 
 import { statSync } from "node:fs";
-import { joinBytes } from "../base/bytes.ts";
+import { joinBytes } from "../base/encoding/bytes.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { CommandError } from "./exit.ts";

@@ -8,7 +8,7 @@
 import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
 import { KIB, LIMITS } from "../base/limits.ts";
-import { decodeUtf8 } from "../base/text.ts";
+import { decodeUtf8 } from "../base/encoding/text.ts";
 import type { KeyValueRecord } from "../client/admin/export_format.ts";
 import type { Entry } from "../client/client.ts";
 import { bytesField } from "../client/calls/result.ts";

@@ -6,7 +6,7 @@
  * @module
  */
 
-import { counted } from "../base/text.ts";
+import { counted } from "../base/encoding/text.ts";
 import type { Client } from "../client/client.ts";
 import { BRIEFLY } from "../client/history/left_out.ts";
 import { Users } from "../client/users.ts";

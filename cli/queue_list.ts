@@ -5,8 +5,8 @@
  */
 
 import { hasCode } from "../base/errors.ts";
-import { fromLatin1, toLatin1 } from "../base/latin1.ts";
-import { counted, formatDuration, printable } from "../base/text.ts";
+import { fromLatin1, toLatin1 } from "../base/encoding/latin1.ts";
+import { counted, formatDuration, printable } from "../base/encoding/text.ts";
 import type { Client, QueueStatus, TenantQueues } from "../client/client.ts";
 import { toBytes } from "../client/calls/keys.ts";
 import { QUEUE_PATH } from "../client/operations/queue_message.ts";

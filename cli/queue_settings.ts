@@ -6,7 +6,7 @@
  */
 
 import { format } from "@std/fmt/bytes";
-import { formatDuration } from "../base/text.ts";
+import { formatDuration } from "../base/encoding/text.ts";
 import type { Queue, QueueSettings, TenantQueues } from "../client/client.ts";
 import { ALL_MESSAGE_STATES } from "../proto/formats/queue_path.ts";
 import { UsageError } from "./exit.ts";

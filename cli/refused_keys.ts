@@ -4,8 +4,8 @@
  * @module
  */
 
+import { counted } from "../base/encoding/text.ts";
 import { attemptText, type DkvError } from "../base/errors.ts";
-import { counted } from "../base/text.ts";
 import { bytesField } from "../client/calls/result.ts";
 import { shownKey } from "./denokv_text.ts";
 import { note, oneLine } from "./terminal.ts";

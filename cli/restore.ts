@@ -6,11 +6,11 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
+import { encode } from "../base/encoding/protobuf.ts";
+import { counted, formatTime } from "../base/encoding/text.ts";
 import { DkvError, errorOfStep, hasCode } from "../base/errors.ts";
 import { MIB } from "../base/limits.ts";
-import { encode } from "../base/protobuf.ts";
 import { randomHex } from "../base/random.ts";
-import { counted, formatTime } from "../base/text.ts";
 import { hasVersion14 } from "../base/version.ts";
 import { Admin } from "../client/admin.ts";
 import { Users } from "../client/users.ts";

@@ -4,9 +4,9 @@
  * @module
  */
 
+import { withoutSecrets } from "../base/encoding/text.ts";
 import { DkvError, hasCode, lastFailureOf } from "../base/errors.ts";
-import { LineWriter } from "../base/line_writer.ts";
-import { withoutSecrets } from "../base/text.ts";
+import { LineWriter } from "../base/monitoring/line_writer.ts";
 import { commandNamed, parseArguments, UnknownNameError } from "./arguments.ts";
 import type { Command, Commands } from "./command.ts";
 import { CommandError, EXIT, exitCodeOf, UsageError } from "./exit.ts";

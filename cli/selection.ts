@@ -4,7 +4,7 @@
  * @module
  */
 
-import { fromLatin1, toLatin1 } from "../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../base/encoding/latin1.ts";
 import type { Key, Keys } from "../client/client.ts";
 import type { Target } from "../client/calls/keys.ts";
 import { parseDenoKvText } from "../proto/formats/denokv_key_text.ts";

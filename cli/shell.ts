@@ -9,7 +9,7 @@
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { callbackify } from "node:util";
-import { escaped } from "../base/text.ts";
+import { escaped } from "../base/encoding/text.ts";
 import { lookUp, unquote } from "./arguments.ts";
 import type { Commands } from "./command.ts";
 import { connect, ConnectError, databaseOf } from "./connection.ts";

@@ -6,8 +6,8 @@
  */
 
 import { existsSync } from "node:fs";
-import { writeText } from "../base/files.ts";
-import { withoutSecrets } from "../base/text.ts";
+import { withoutSecrets } from "../base/encoding/text.ts";
+import { writeText } from "../base/files/files.ts";
 import { readIfExists } from "../base/tls/certificate_files.ts";
 import { lookUp } from "./arguments.ts";
 import type { Commands } from "./command.ts";

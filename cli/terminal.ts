@@ -5,13 +5,13 @@
  * @module
  */
 
-import { escaped, formatCount, formatDuration } from "../base/text.ts";
+import { escaped, formatCount, formatDuration } from "../base/encoding/text.ts";
 import * as colors from "@std/fmt/colors";
 import { randomHex } from "../base/random.ts";
-import { TIMER_MS_MAX } from "../base/timer.ts";
+import { TIMER_MS_MAX } from "../base/time/timer.ts";
 import { setTimeout as delay } from "node:timers/promises";
 import { stripVTControlCharacters } from "node:util";
-import { writeAll } from "../base/files.ts";
+import { writeAll } from "../base/files/files.ts";
 
 const BUFFER_BYTES = 64 * 1024;
 /** The progress bar is redrawn at most this often. */

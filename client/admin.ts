@@ -4,7 +4,7 @@
  * @module
  */
 
-import { compareBytes } from "../base/byte_order.ts";
+import { compareBytes } from "../base/encoding/byte_order.ts";
 import { DkvError } from "../base/errors.ts";
 import {
   KEY_VALUE_COMPACT,

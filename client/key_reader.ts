@@ -5,7 +5,7 @@
  */
 
 import { hasCode } from "../base/errors.ts";
-import { NO_BYTES } from "../base/protobuf.ts";
+import { NO_BYTES } from "../base/encoding/protobuf.ts";
 import { KEY_VALUE_TIME_TO_LIVE } from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { performance } from "../base/timer.ts";
+import { performance } from "../base/time/timer.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { NO_BYTES } from "../base/protobuf.ts";
+import { NO_BYTES } from "../base/encoding/protobuf.ts";
 import { isError } from "../base/realms.ts";
 import { KEY_VALUE_TIME_TO_LIVE } from "../proto/generated/kvstore_client.ts";
 import { withoutEmptyRanges } from "./operations/empty_ranges.ts";

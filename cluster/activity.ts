@@ -6,8 +6,11 @@
  * @module
  */
 
-import type { LogEvent } from "../base/log.ts";
-import { type Histogram, REQUEST_BOUNDS_S } from "../base/metrics.ts";
+import type { LogEvent } from "../base/monitoring/log.ts";
+import {
+  type Histogram,
+  REQUEST_BOUNDS_S,
+} from "../base/monitoring/metrics.ts";
 
 /** The requests that ended since the previous sample. Durations are 0 if there were none. */
 export interface Sample {

@@ -15,8 +15,8 @@
  */
 
 import type { Settings } from "../base/config.ts";
-import { parseHostPort } from "../base/host_port.ts";
-import type { Logger } from "../base/log.ts";
+import { parseHostPort } from "../base/network/host_port.ts";
+import type { Logger } from "../base/monitoring/log.ts";
 import { isInvited, nodeOfMember } from "./peer/identity.ts";
 import type { CatalogueChange } from "../proto/generated/entry.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";

@@ -6,7 +6,7 @@
  * @module
  */
 
-import type { Clock } from "../base/clock.ts";
+import type { Clock } from "../base/time/clock.ts";
 import type { Config } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import { CLUSTER_VERSION_MIN, OLD_CLUSTER_ADVICE } from "../base/version.ts";

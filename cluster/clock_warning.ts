@@ -6,8 +6,8 @@
  * @module
  */
 
-import type { Logger } from "../base/log.ts";
-import { offsetText } from "../base/text.ts";
+import { offsetText } from "../base/encoding/text.ts";
+import type { Logger } from "../base/monitoring/log.ts";
 import { CLOCK_ERROR_MS_MAX } from "../store/eras.ts";
 
 /**

@@ -14,10 +14,10 @@
  * @module
  */
 
-import type { OnDurable } from "../base/background_files.ts";
 import { DkvError } from "../base/errors.ts";
-import { isNoSpace } from "../base/files.ts";
-import type { Logger } from "../base/log.ts";
+import type { OnDurable } from "../base/files/background_files.ts";
+import { isNoSpace } from "../base/files/files.ts";
+import type { Logger } from "../base/monitoring/log.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import type { Hello } from "../proto/generated/peer.ts";
 import { clusterVersionsOf } from "./peer/frame.ts";

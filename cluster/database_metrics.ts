@@ -12,7 +12,7 @@ import type {
   LimitUsages,
   MetricsText,
   Series,
-} from "../base/metrics.ts";
+} from "../base/monitoring/metrics.ts";
 import {
   type CatalogueReader,
   type Database,

@@ -6,7 +6,7 @@
  * @module
  */
 
-import type { Scheduler } from "../base/scheduler.ts";
+import type { Scheduler } from "../base/resources/scheduler.ts";
 import type { Store } from "../store.ts";
 import { SHRINK_BYTES_MAX } from "./disk/commits.ts";
 import { type DiskSteps, runDiskSteps } from "./disk/disk_steps.ts";

@@ -5,10 +5,10 @@
  * @module
  */
 
-import { SYSTEM_CLOCK } from "../base/clock.ts";
 import { type Config, initialMembersOf } from "../base/config.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
-import type { Logger } from "../base/log.ts";
+import type { Logger } from "../base/monitoring/log.ts";
+import { SYSTEM_CLOCK } from "../base/time/clock.ts";
 import {
   Bootstrap,
   type BootstrapOptions,

@@ -10,12 +10,15 @@
 import { getHeapStatistics } from "node:v8";
 import { IndexMemory } from "../store/lsm/memory.ts";
 import { keyIndexBytesMax, type ProcessMemory } from "./node_memory.ts";
-import { isAddress } from "../base/address.ts";
-import { collectGarbage } from "../base/garbage.ts";
-import { type PendingSyncs, PROCESS_SYNCS } from "../base/pending_syncs.ts";
+import { isAddress } from "../base/network/address.ts";
+import { collectGarbage } from "../base/resources/garbage.ts";
+import {
+  type PendingSyncs,
+  PROCESS_SYNCS,
+} from "../base/files/pending_syncs.ts";
 import { randomHex } from "../base/random.ts";
-import type { Scheduler } from "../base/scheduler.ts";
-import type { TimeZones } from "../base/time_zone.ts";
+import type { Scheduler } from "../base/resources/scheduler.ts";
+import type { TimeZones } from "../base/time/time_zone.ts";
 import {
   DataDirectory,
   type DataDirectoryOptions,

@@ -14,10 +14,10 @@
  * @module
  */
 
-import type { Clock } from "../base/clock.ts";
 import { DkvError } from "../base/errors.ts";
-import type { Logger } from "../base/log.ts";
-import type { Readiness } from "../base/readiness.ts";
+import type { Logger } from "../base/monitoring/log.ts";
+import type { Readiness } from "../base/monitoring/readiness.ts";
+import type { Clock } from "../base/time/clock.ts";
 import type { Configuration, Index, MemberId } from "../replicate/message.ts";
 import type { GroupId } from "../store/catalogue.ts";
 import type { ReadCallback } from "./group/pending_reads.ts";

@@ -5,13 +5,13 @@
  * @module
  */
 
-import { Budget } from "../base/budget.ts";
-import type { Clock } from "../base/clock.ts";
+import { Budget } from "../base/resources/budget.ts";
+import type { Clock } from "../base/time/clock.ts";
 import type { Settings } from "../base/config.ts";
 import { KIB, LIMITS, MIB } from "../base/limits.ts";
-import type { Logger } from "../base/log.ts";
-import type { Scheduler } from "../base/scheduler.ts";
-import type { TokenBucket } from "../base/token_bucket.ts";
+import type { Logger } from "../base/monitoring/log.ts";
+import type { Scheduler } from "../base/resources/scheduler.ts";
+import type { TokenBucket } from "../base/resources/token_bucket.ts";
 import type { Store } from "../store.ts";
 import type { ReplicaFigures } from "./database_metrics.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";

@@ -7,7 +7,7 @@
  */
 
 import { assert, DkvError } from "../base/errors.ts";
-import type { Logger } from "../base/log.ts";
+import type { Logger } from "../base/monitoring/log.ts";
 import type { SnapshotAnswer } from "../proto/generated/peer.ts";
 import type {
   Index,

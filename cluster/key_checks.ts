@@ -17,10 +17,10 @@
  * @module
  */
 
-import type { Cancel } from "../base/clock.ts";
 import type { DkvError } from "../base/errors.ts";
-import type { Logger } from "../base/log.ts";
-import type { JobOptions, Scheduler } from "../base/scheduler.ts";
+import type { Logger } from "../base/monitoring/log.ts";
+import type { JobOptions, Scheduler } from "../base/resources/scheduler.ts";
+import type { Cancel } from "../base/time/clock.ts";
 import type { Load } from "../proto/generated/peer.ts";
 import type { Store } from "../store.ts";
 import type { GroupId, HostId } from "../store/catalogue.ts";

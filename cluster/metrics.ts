@@ -21,7 +21,7 @@ import {
   type MetricsText,
   REQUEST_BOUNDS_S,
   type Series,
-} from "../base/metrics.ts";
+} from "../base/monitoring/metrics.ts";
 import type { DiskTimes } from "./disk/data_directory.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import type { ZoneLoss } from "../proto/generated/kvstore.ts";

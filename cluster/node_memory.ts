@@ -15,7 +15,7 @@
  */
 
 import { LIMITS, MIB } from "../base/limits.ts";
-import type { Logger } from "../base/log.ts";
+import type { Logger } from "../base/monitoring/log.ts";
 import type { IndexMemory } from "../store/lsm/memory.ts";
 
 /** The heads of messages may take this share of V8's heap limit. */

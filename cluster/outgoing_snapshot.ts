@@ -16,10 +16,10 @@
  * @module
  */
 
-import type { Budget } from "../base/budget.ts";
-import type { Cancel } from "../base/clock.ts";
 import { DkvError, hasClass, hasCode } from "../base/errors.ts";
-import type { Logger } from "../base/log.ts";
+import type { Logger } from "../base/monitoring/log.ts";
+import type { Budget } from "../base/resources/budget.ts";
+import type { Cancel } from "../base/time/clock.ts";
 import type { SnapshotAnswer } from "../proto/generated/peer.ts";
 import { membersOf } from "../replicate/members.ts";
 import type { Index, MemberId, Message } from "../replicate/message.ts";

@@ -16,12 +16,12 @@
  * @module
  */
 
-import { isSameAddress } from "../base/address.ts";
-import type { OnDurable } from "../base/background_files.ts";
+import { isSameAddress } from "../base/network/address.ts";
+import type { OnDurable } from "../base/files/background_files.ts";
 import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import type { Logger } from "../base/log.ts";
-import { listed } from "../base/text.ts";
+import type { Logger } from "../base/monitoring/log.ts";
+import { listed } from "../base/encoding/text.ts";
 import type { CatalogueChange } from "../proto/generated/entry.ts";
 import type { Hello } from "../proto/generated/peer.ts";
 import {

@@ -12,7 +12,7 @@
  * @module
  */
 
-import type { Clock } from "../base/clock.ts";
+import type { Clock } from "../base/time/clock.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import type { MemberId } from "../replicate/message.ts";
 import { CLOCK_ERROR_MS_MAX } from "../store/eras.ts";

@@ -5,7 +5,11 @@
  */
 
 import { Buffer } from "node:buffer";
-import type { Labels, MetricsText, Series } from "../base/metrics.ts";
+import type {
+  Labels,
+  MetricsText,
+  Series,
+} from "../base/monitoring/metrics.ts";
 import {
   ALL_MESSAGE_STATES,
   queuePartsOf,

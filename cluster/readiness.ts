@@ -5,8 +5,8 @@
  * @module
  */
 
-import type { Readiness } from "../base/readiness.ts";
-import { listed } from "../base/text.ts";
+import type { Readiness } from "../base/monitoring/readiness.ts";
+import { listed } from "../base/encoding/text.ts";
 import { isJoint } from "../replicate/members.ts";
 import type { Configuration, Index, MemberId } from "../replicate/message.ts";
 import type { StateVerdict } from "./group/state_check.ts";

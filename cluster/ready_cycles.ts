@@ -16,7 +16,7 @@
  * @module
  */
 
-import type { Cancel, Clock } from "../base/clock.ts";
+import type { Cancel, Clock } from "../base/time/clock.ts";
 
 /** A replica that takes part in the cycles. */
 export interface CycledReplica {

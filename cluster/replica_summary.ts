@@ -6,7 +6,7 @@
  */
 
 import { LIMITS } from "../base/limits.ts";
-import type { LimitUsages } from "../base/metrics.ts";
+import type { LimitUsages } from "../base/monitoring/metrics.ts";
 import type { Role } from "../replicate/effect.ts";
 import type { MemberProgress } from "../replicate/status.ts";
 import type {

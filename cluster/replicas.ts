@@ -18,12 +18,12 @@
  * @module
  */
 
-import { GroupBudgets } from "../base/resources.ts";
+import { GroupBudgets } from "../base/resources/resources.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import type { Logger } from "../base/log.ts";
+import type { Logger } from "../base/monitoring/log.ts";
 import type { Envelope } from "../proto/generated/peer.ts";
-import type { Scheduler } from "../base/scheduler.ts";
+import type { Scheduler } from "../base/resources/scheduler.ts";
 import { DefaultGroup } from "./default_group.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { DiskQueue, type DiskSteps } from "./disk/disk_steps.ts";

@@ -15,9 +15,9 @@
  */
 
 import type { Settings } from "../base/config.ts";
-import type { Logger } from "../base/log.ts";
-import type { Histogram } from "../base/metrics.ts";
-import type { DiskWork, PendingSyncs } from "../base/pending_syncs.ts";
+import type { DiskWork, PendingSyncs } from "../base/files/pending_syncs.ts";
+import type { Logger } from "../base/monitoring/log.ts";
+import type { Histogram } from "../base/monitoring/metrics.ts";
 
 /** A sync is slow if it takes this share of the shortest election timeout. */
 const SLOW_SHARE = 0.25;

@@ -6,8 +6,8 @@
  * @module
  */
 
-import type { Cancel } from "../base/clock.ts";
 import type { DkvError } from "../base/errors.ts";
+import type { Cancel } from "../base/time/clock.ts";
 import type { SnapshotMeta } from "../replicate/message.ts";
 import type { StoreLoader } from "../store/store_loader.ts";
 import type { DiskSteps } from "./disk/disk_steps.ts";

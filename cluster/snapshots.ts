@@ -6,10 +6,10 @@
  */
 
 import { DkvError, hasClass } from "../base/errors.ts";
-import { NEW_FILE, readPieces, writeAll } from "../base/files.ts";
+import { NEW_FILE, readPieces, writeAll } from "../base/files/files.ts";
+import { watchSync } from "../base/files/pending_syncs.ts";
 import { LIMITS } from "../base/limits.ts";
-import { watchSync } from "../base/pending_syncs.ts";
-import type { Scheduler } from "../base/scheduler.ts";
+import type { Scheduler } from "../base/resources/scheduler.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
 import { StoreLoader } from "../store/store_loader.ts";
 import type { DiskSteps } from "./disk/disk_steps.ts";

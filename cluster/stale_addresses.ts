@@ -14,13 +14,13 @@
  */
 
 import { z } from "zod";
-import { canonicalAddress, isSameAddress } from "../base/address.ts";
 import {
   type JsonDisk,
   JsonFile,
   type OnDurable,
-} from "../base/background_files.ts";
-import { checked, unlessFull } from "../base/files.ts";
+} from "../base/files/background_files.ts";
+import { checked, unlessFull } from "../base/files/files.ts";
+import { canonicalAddress, isSameAddress } from "../base/network/address.ts";
 import { MEMBERS_MAX } from "../replicate/members.ts";
 
 /** A node, and a `host:port` for it. */

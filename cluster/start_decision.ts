@@ -29,7 +29,7 @@
  */
 
 import { DkvError, MAJORITY_WARNING } from "../base/errors.ts";
-import { listed } from "../base/text.ts";
+import { listed } from "../base/encoding/text.ts";
 import { CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN } from "../base/version.ts";
 import type { Hello, Report } from "../proto/generated/peer.ts";
 import { isInvited, nodeOfMember } from "./peer/identity.ts";

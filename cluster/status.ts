@@ -5,7 +5,7 @@
  */
 
 import { type Config, isForDevelopment } from "../base/config.ts";
-import type { Readiness } from "../base/readiness.ts";
+import type { Readiness } from "../base/monitoring/readiness.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import type {
   Copy,

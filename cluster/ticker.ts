@@ -15,8 +15,8 @@
  * @module
  */
 
-import type { Cancel, Clock } from "../base/clock.ts";
 import type { Settings } from "../base/config.ts";
+import type { Cancel, Clock } from "../base/time/clock.ts";
 
 /**
  * The most ticks that run at once. A sleep is at least one tick shorter, so that a slightly late

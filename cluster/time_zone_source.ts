@@ -9,10 +9,10 @@
  * @module
  */
 
-import { BUILT_IN_ZONES } from "../base/built_in_zones.ts";
-import type { Logger } from "../base/log.ts";
-import type { TimeZones } from "../base/time_zone.ts";
-import { checkTzif, parseTzif } from "../base/tzif.ts";
+import type { Logger } from "../base/monitoring/log.ts";
+import { BUILT_IN_ZONES } from "../base/time/built_in_zones.ts";
+import type { TimeZones } from "../base/time/time_zone.ts";
+import { checkTzif, parseTzif } from "../base/time/tzif.ts";
 
 /** The source text of all zones, which tzdata installs beside their TZif files. */
 const SOURCE_FILE = "tzdata.zi";

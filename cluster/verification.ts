@@ -13,10 +13,10 @@
  * @module
  */
 
-import type { Cancel, Clock } from "../base/clock.ts";
 import type { Settings } from "../base/config.ts";
 import { hasCode } from "../base/errors.ts";
-import type { Logger } from "../base/log.ts";
+import type { Logger } from "../base/monitoring/log.ts";
+import type { Cancel, Clock } from "../base/time/clock.ts";
 
 /** The verification is overdue when the last complete pass began this many intervals ago. */
 const OVERDUE_INTERVALS = 2;

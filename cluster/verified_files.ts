@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { Scheduler } from "../base/scheduler.ts";
+import type { Scheduler } from "../base/resources/scheduler.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { translateError } from "./disk/errors.ts";

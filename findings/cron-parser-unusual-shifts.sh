@@ -2,7 +2,7 @@
 # cron-parser 5.10.7, which BullMQ uses, says that it handles "DST transitions correctly". Where the clocks
 # change by one hour, as in Berlin, it runs a skipped time after the change, and a repeated time once. But
 # it loses a daily job's run on Lord Howe Island, which skips 30 minutes, and runs a job twice at the station
-# Troll, which repeats two hours. dkv converts local times itself (base/cron.ts).
+# Troll, which repeats two hours. dkv converts local times itself (base/time/cron.ts).
 #
 # Output seen: runs on the day of the change: Berlin 1 and 2, Lord Howe 0, Troll 4
 # Expected: Berlin 1 and 2, Lord Howe 1, Troll 2

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Deno 2.9.3: process.constrainedMemory() misses the limit of a container with cgroup v1. Docker mounts only
 # the container's own cgroup there, while /proc/self/cgroup has its path on the host. Node 22 then reads the
-# limit at the root of the mount; Deno returns 0. So base/memory.ts reads that file itself.
+# limit at the root of the mount; Deno returns 0. So base/resources/memory.ts reads that file itself.
 # The files here are stand-ins in a private mount namespace, which needs root.
 #
 # Output seen: node 536870912 deno 0

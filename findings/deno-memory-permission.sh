@@ -1,7 +1,7 @@
 #!/bin/sh
 # Deno 2.9.3 answers process.constrainedMemory() without any permission. Deno 2.9.6 throws NotCapable unless the
 # program has --allow-sys=systemMemoryInfo, so a patch release stops programs with scoped permissions at their
-# start. dkv's launchers grant the permission, and base/memory.ts works without it.
+# start. dkv's launchers grant the permission, and base/resources/memory.ts works without it.
 #
 # Output seen: 2.9.3 number 2.9.6 NotCapable granted number
 set -eu

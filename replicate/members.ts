@@ -14,9 +14,9 @@
  * @module
  */
 
-import { isSameAddress } from "../base/address.ts";
 import { assert, DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
+import { isSameAddress } from "../base/network/address.ts";
 import type {
   Configuration,
   ConfigurationChange,

@@ -6,7 +6,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { LineWriter } from "../base/line_writer.ts";
+import { LineWriter } from "../base/monitoring/line_writer.ts";
 import { startNode } from "../mod.ts";
 
 /** The node must go on while the parent is too busy to read, and stop when the parent is gone. */

@@ -4,8 +4,8 @@
  * them.
  *
  * A message `X` becomes the type `X` and the functions `readX(reader)` and `writeX(writer, x)`, for
- * `base/protobuf.ts`. A service `KeyValue` becomes `KEY_VALUE_METHODS`. Each method also has a
- * constant such as `KEY_VALUE_GET`, with which a bundler leaves out the codecs of the other
+ * `base/encoding/protobuf.ts`. A service `KeyValue` becomes `KEY_VALUE_METHODS`. Each method also
+ * has a constant such as `KEY_VALUE_GET`, with which a bundler leaves out the codecs of the other
  * methods. A codec that no method needs is written only if a module imports it.
  *
  * ```text

@@ -13,10 +13,10 @@
  */
 
 import { withoutPort } from "../base/call.ts";
-import type { Clock } from "../base/clock.ts";
 import { DkvError } from "../base/errors.ts";
-import type { LogFields } from "../base/log.ts";
-import { TokenBucket } from "../base/token_bucket.ts";
+import type { LogFields } from "../base/monitoring/log.ts";
+import { TokenBucket } from "../base/resources/token_bucket.ts";
+import type { Clock } from "../base/time/clock.ts";
 import { printableKey } from "../store/validate.ts";
 import type { PlainUserChange } from "./passwords.ts";
 import { namesOf, type Requester, type RequesterNames } from "./requester.ts";

@@ -34,7 +34,7 @@ import {
   randomBytes,
   timingSafeEqual,
 } from "node:crypto";
-import { Budget } from "../base/budget.ts";
+import { Budget } from "../base/resources/budget.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { ANONYMOUS, type Caller, unverified } from "../store/caller.ts";
@@ -43,7 +43,7 @@ import type { Subject } from "../base/tls/subject.ts";
 import type { Audit, AuditEvent } from "./audit.ts";
 import { fromName, toName } from "./names.ts";
 import { type Login, LoginQueue } from "./login_queue.ts";
-import { lruMap } from "../base/lru.ts";
+import { lruMap } from "../base/collections/lru.ts";
 import type { PasswordHasher } from "./passwords.ts";
 import type { DatabaseAccess } from "../proto/generated/entry.ts";
 import { isErrorResult } from "../store/result.ts";

@@ -26,12 +26,12 @@ import {
 } from "../cluster/backup/frame.ts";
 import { type BackupRequest, cursorOf } from "../cluster/backup/request.ts";
 import type { Cursor } from "../cluster/backup/section.ts";
-import { Budget } from "../base/budget.ts";
+import { Budget } from "../base/resources/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import type { MetricsText } from "../base/metrics.ts";
+import type { MetricsText } from "../base/monitoring/metrics.ts";
 import { RELEASE } from "../base/version.ts";
-import { formatTime } from "../base/text.ts";
+import { formatTime } from "../base/encoding/text.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import {
   type CatalogueReader,

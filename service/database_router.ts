@@ -12,7 +12,7 @@
  */
 
 import { DkvError, hasCode } from "../base/errors.ts";
-import { counted } from "../base/text.ts";
+import { counted } from "../base/encoding/text.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import {
   type CatalogueReader,
@@ -31,7 +31,7 @@ import {
 } from "../proto/formats/shard_layout.ts";
 import { layoutOfDatabase } from "../store/catalogue_splits.ts";
 import { idOfDatabase, refusalOfDatabaseId } from "./database_id.ts";
-import type { Readiness } from "../base/readiness.ts";
+import type { Readiness } from "../base/monitoring/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";
 import { printableKey } from "../store/validate.ts";
 import type { CallLimits } from "../base/call.ts";

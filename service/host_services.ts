@@ -6,9 +6,9 @@
  */
 
 import { type Config, isLocal, nodeOf } from "../base/config.ts";
-import type { NodeResources } from "../base/resources.ts";
-import type { Scheduler } from "../base/scheduler.ts";
-import type { TimeZones } from "../base/time_zone.ts";
+import type { NodeResources } from "../base/resources/resources.ts";
+import type { Scheduler } from "../base/resources/scheduler.ts";
+import type { TimeZones } from "../base/time/time_zone.ts";
 import { mayReach } from "../cluster/environment.ts";
 import type { HostedReplica } from "../cluster/hosted_replica.ts";
 import type { Replicas } from "../cluster/replicas.ts";

@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Steps } from "../base/scheduler.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
 import type { Store } from "../store.ts";
 import type { Key } from "../store/range.ts";
 

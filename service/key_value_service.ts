@@ -6,7 +6,7 @@
  * @module
  */
 
-import { type Encoded, mapErrors } from "../base/bytes.ts";
+import { type Encoded, mapErrors } from "../base/encoding/bytes.ts";
 import type { Range } from "../proto/generated/kvstore.ts";
 import { DataAudit } from "./data_audit.ts";
 import type { ReadQueue } from "./read_queue.ts";
@@ -28,7 +28,7 @@ import { checkTimeZones } from "../store/operations/queue.ts";
 import { refusalOfLongKey } from "../store/key_limit.ts";
 import { checkWrite, printableKey } from "../store/validate.ts";
 import type { Settings } from "../base/config.ts";
-import type { TimeZones } from "../base/time_zone.ts";
+import type { TimeZones } from "../base/time/time_zone.ts";
 import { attemptText, DkvError } from "../base/errors.ts";
 import {
   Admission,

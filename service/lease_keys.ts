@@ -5,9 +5,9 @@
  * @module
  */
 
-import type { Parts } from "../base/bytes.ts";
-import { varintBytes, Writer } from "../base/protobuf.ts";
-import type { Steps } from "../base/scheduler.ts";
+import type { Parts } from "../base/encoding/bytes.ts";
+import { varintBytes, Writer } from "../base/encoding/protobuf.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
 import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import type { LeaseInfo } from "../store/timers.ts";
 import type { Key } from "../store/range.ts";

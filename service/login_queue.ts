@@ -21,13 +21,13 @@
 
 import type { LRUCache } from "lru-cache";
 import { createHmac, randomBytes } from "node:crypto";
-import { Budget } from "../base/budget.ts";
 import { type CallHandle, withoutPort } from "../base/call.ts";
-import { type Clock, SYSTEM_CLOCK } from "../base/clock.ts";
+import { lruMap } from "../base/collections/lru.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import { lruMap } from "../base/lru.ts";
-import { TokenBucket } from "../base/token_bucket.ts";
+import { Budget } from "../base/resources/budget.ts";
+import { TokenBucket } from "../base/resources/token_bucket.ts";
+import { type Clock, SYSTEM_CLOCK } from "../base/time/clock.ts";
 import type { PasswordHasher } from "./passwords.ts";
 
 export interface Login {

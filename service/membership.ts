@@ -14,7 +14,7 @@
  * @module
  */
 
-import { addressProblem, isSameAddress } from "../base/address.ts";
+import { addressProblem, isSameAddress } from "../base/network/address.ts";
 import { DkvError, OutcomeUnknownError } from "../base/errors.ts";
 import {
   invitedMember,

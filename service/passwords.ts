@@ -14,10 +14,10 @@ import {
   timingSafeEqual,
 } from "node:crypto";
 import { promisify } from "node:util";
-import { Budget } from "../base/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { randomHex } from "../base/random.ts";
+import { Budget } from "../base/resources/budget.ts";
 import type { UserChange, UserWithPassword } from "../proto/generated/entry.ts";
 
 /** log2 of scrypt's N: hashing takes 32 MiB, and about as long as etcd's bcrypt. */

@@ -11,7 +11,7 @@
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { MemoryRefusal, NodeMemory } from "../cluster/node_memory.ts";
-import { counted } from "../base/text.ts";
+import { counted } from "../base/encoding/text.ts";
 import { ALARM_TEXT, type CatalogueReader } from "../store/catalogue.ts";
 import type { Quota } from "../proto/generated/kvstore.ts";
 import {

@@ -28,10 +28,10 @@ import {
   isByteStream,
   lengthOf,
   type Parts,
-} from "../base/bytes.ts";
+} from "../base/encoding/bytes.ts";
 import { LIMITS } from "../base/limits.ts";
-import { allSteps, type Steps } from "../base/scheduler.ts";
-import { stepsOf } from "../base/work.ts";
+import { allSteps, type Steps } from "../base/resources/scheduler.ts";
+import { stepsOf } from "../base/resources/work.ts";
 import {
   type Consistency,
   keyAccess,

@@ -13,9 +13,9 @@ import {
   fullSection,
   incrementalSection,
 } from "../cluster/backup/section.ts";
-import type { Cancel } from "../base/clock.ts";
+import type { Cancel } from "../base/time/clock.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
-import type { Priority, Scheduler } from "../base/scheduler.ts";
+import type { Priority, Scheduler } from "../base/resources/scheduler.ts";
 import { ALL_ROWS } from "../cluster/group/compaction.ts";
 import type { HostedReplica } from "../cluster/hosted_replica.ts";
 import type { GroupId } from "../store/catalogue.ts";

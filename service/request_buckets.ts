@@ -6,8 +6,8 @@
  * @module
  */
 
-import type { Clock } from "../base/clock.ts";
-import { TokenBucket } from "../base/token_bucket.ts";
+import { TokenBucket } from "../base/resources/token_bucket.ts";
+import type { Clock } from "../base/time/clock.ts";
 
 /** The use of a quota is the average over a period of this length. */
 const PERIOD_SECONDS = 5;

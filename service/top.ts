@@ -18,8 +18,8 @@
  */
 
 import { withoutPort } from "../base/call.ts";
-import { fromLatin1, prefixEnd, toLatin1 } from "../base/latin1.ts";
-import type { Steps } from "../base/scheduler.ts";
+import { fromLatin1, prefixEnd, toLatin1 } from "../base/encoding/latin1.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
 import { folderOf } from "../proto/formats/folder.ts";
 import { shardKeyOfRange } from "../proto/formats/shard_key.ts";
 import {

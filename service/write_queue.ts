@@ -16,7 +16,7 @@
  * @module
  */
 
-import { Budget } from "../base/budget.ts";
+import { Budget } from "../base/resources/budget.ts";
 import {
   DkvError,
   hasClass,
@@ -24,7 +24,7 @@ import {
   NOTHING_CHANGED,
 } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import type { Steps } from "../base/scheduler.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
 import { isSteps } from "../store/maybe_steps.ts";
 import type { Recheck, WriteWaiter } from "../cluster/group/proposals.ts";
 import type { Result, Store } from "../store.ts";

@@ -12,9 +12,9 @@
  * @module
  */
 
-import type { Steps } from "../base/scheduler.ts";
-import type { StepTimer } from "../base/step_timer.ts";
-import { KEYS_PER_STEP, stepsOf, WORK } from "../base/work.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
+import type { StepTimer } from "../base/resources/step_timer.ts";
+import { KEYS_PER_STEP, stepsOf, WORK } from "../base/resources/work.ts";
 import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
 import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import { entryRange } from "../proto/formats/denokv_keys.ts";

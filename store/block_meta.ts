@@ -10,8 +10,8 @@
  * @module
  */
 
-import { type Key, latin1At } from "../base/latin1.ts";
-import { Reader, Writer } from "../base/protobuf.ts";
+import { type Key, latin1At } from "../base/encoding/latin1.ts";
+import { Reader, Writer } from "../base/encoding/protobuf.ts";
 import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import type { VersionRow, VersionView } from "./rows.ts";
 

@@ -32,7 +32,7 @@
  * @module
  */
 
-import { encode, type Mutable, NO_BYTES } from "../base/protobuf.ts";
+import { encode, type Mutable, NO_BYTES } from "../base/encoding/protobuf.ts";
 import { decodeRow } from "./decode_row.ts";
 import {
   type CatalogueChange,

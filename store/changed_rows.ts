@@ -9,8 +9,8 @@
  * @module
  */
 
-import type { Mutable } from "../base/protobuf.ts";
-import type { StepTimer } from "../base/step_timer.ts";
+import type { Mutable } from "../base/encoding/protobuf.ts";
+import type { StepTimer } from "../base/resources/step_timer.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import { changedAfter } from "./lsm/tree_reader.ts";
 import { logicalBytesOf } from "./lsm/version.ts";

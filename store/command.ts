@@ -5,9 +5,9 @@
  * @see docs/decisions.md#the-log-holds-the-messages-of-the-api
  * @module
  */
-import { borrow } from "../base/buffer_pool.ts";
+import { Reader, Writer } from "../base/encoding/protobuf.ts";
 import { assert } from "../base/errors.ts";
-import { Reader, Writer } from "../base/protobuf.ts";
+import { borrow } from "../base/resources/buffer_pool.ts";
 import { CLUSTER_VERSION_MAX } from "../base/version.ts";
 import {
   type Command,
@@ -56,7 +56,10 @@ const FIELD_BYTES = 5;
 const writer = new Writer();
 const commandWriter = new Writer({ allocator: borrow });
 
-/** Encodes a command. The buffer of a large command is borrowed from `base/buffer_pool.ts`. */
+/**
+ * Encodes a command. The buffer of a large command is borrowed from
+ * `base/resources/buffer_pool.ts`.
+ */
 export function encodeCommand(command: Command): Uint8Array {
   commandWriter.reset();
   writeCommand(commandWriter, command);

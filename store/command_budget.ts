@@ -1,6 +1,6 @@
 /**
- * Counts what a command causes, in units of work (`base/work.ts`) and in bytes. The size of a
- * request says little about that: a put of 4 KiB can add 32,000 entries to indexes.
+ * Counts what a command causes, in units of work (`base/resources/work.ts`) and in bytes. The size
+ * of a request says little about that: a put of 4 KiB can add 32,000 entries to indexes.
  *
  * A command counts all its work before its first change, while it can still be stopped:
  *
@@ -16,9 +16,9 @@
  * @module
  */
 
-import type { Mutable } from "../base/protobuf.ts";
-import type { Steps } from "../base/scheduler.ts";
-import type { Meter } from "../base/work.ts";
+import type { Mutable } from "../base/encoding/protobuf.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
+import type { Meter } from "../base/resources/work.ts";
 import type { Command } from "../proto/generated/entry.ts";
 import type { StoreLimits } from "./limits.ts";
 import type { StepBudget } from "./step_budget.ts";

@@ -6,8 +6,8 @@
  * @module
  */
 
+import type { Mutable } from "../base/encoding/protobuf.ts";
 import { assert } from "../base/errors.ts";
-import type { Mutable } from "../base/protobuf.ts";
 import { isIndexKey, prefixRange } from "./indexes/layout.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import { changedAfter } from "./lsm/tree_reader.ts";

@@ -6,10 +6,10 @@
  * @module
  */
 
-import { compareBytes } from "../base/byte_order.ts";
+import { compareBytes } from "../base/encoding/byte_order.ts";
 import { DkvError } from "../base/errors.ts";
-import type { Steps } from "../base/scheduler.ts";
-import { WORK, workToRead } from "../base/work.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
+import { WORK, workToRead } from "../base/resources/work.ts";
 import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 import type {
   Compare,

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { Reader } from "../base/protobuf.ts";
+import { Reader } from "../base/encoding/protobuf.ts";
 
 /**
  * Decodes stored data, such as the row of a user or a database. Unknown fields are an error.

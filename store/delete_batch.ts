@@ -6,8 +6,8 @@
  * @module
  */
 
-import type { Steps } from "../base/scheduler.ts";
-import { WORK } from "../base/work.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
+import { WORK } from "../base/resources/work.ts";
 import { deletedBytesOf, expiryRoomOf } from "./delete_cost.ts";
 import type { StoreParts } from "./parts.ts";
 import type { Key, KeyVersion } from "./range.ts";

@@ -6,8 +6,8 @@
  * @module
  */
 
-import type { Steps } from "../base/scheduler.ts";
-import { type Meter, WORK, workToWrite } from "../base/work.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
+import { type Meter, WORK, workToWrite } from "../base/resources/work.ts";
 import { isDeadline } from "../proto/formats/deadline.ts";
 import { isUnindexable, type Tuples } from "../proto/formats/index_entry.ts";
 import type { CommandBudget } from "./command_budget.ts";

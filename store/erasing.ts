@@ -5,8 +5,8 @@
  * @module
  */
 
-import type { Steps } from "../base/scheduler.ts";
-import { WORK } from "../base/work.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
+import { WORK } from "../base/resources/work.ts";
 import { type BatchParts, deleteBatch } from "./delete_batch.ts";
 import { decodeDefinition } from "./indexes/index_reader.ts";
 import { definitionsRange, prefixRange } from "./indexes/layout.ts";

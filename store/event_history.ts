@@ -5,8 +5,8 @@
  * @module
  */
 
-import { NO_BYTES } from "../base/protobuf.ts";
-import type { StepTimer } from "../base/step_timer.ts";
+import { NO_BYTES } from "../base/encoding/protobuf.ts";
+import type { StepTimer } from "../base/resources/step_timer.ts";
 import { changedRows } from "./changed_rows.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import type { KeyHistory } from "./key_history.ts";

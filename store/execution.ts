@@ -32,14 +32,14 @@
  * @module
  */
 
-import type { Steps } from "../base/scheduler.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
 import {
   KEYS_PER_STEP,
   type Meter,
   WORK,
   workToCount,
   workToRead,
-} from "../base/work.ts";
+} from "../base/resources/work.ts";
 import type { Tuples } from "../proto/formats/index_entry.ts";
 import type { Entry, Index, Range } from "../proto/generated/kvstore.ts";
 import { AWAITS_EXPIRY, type CommandBudget } from "./command_budget.ts";

@@ -19,9 +19,9 @@
 
 import { HISTORY_ADVICE } from "../base/space_advice.ts";
 import { assert } from "../base/errors.ts";
-import type { Mutable } from "../base/protobuf.ts";
-import type { Steps } from "../base/scheduler.ts";
-import { WORK } from "../base/work.ts";
+import type { Mutable } from "../base/encoding/protobuf.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
+import { WORK } from "../base/resources/work.ts";
 import {
   AWAITS_EXPIRY,
   type CommandBudget,

@@ -5,8 +5,8 @@
  * @module
  */
 
-import { compareBytes } from "../base/byte_order.ts";
-import type { StepTimer } from "../base/step_timer.ts";
+import { compareBytes } from "../base/encoding/byte_order.ts";
+import type { StepTimer } from "../base/resources/step_timer.ts";
 import {
   deadlineOf,
   isDeadline,

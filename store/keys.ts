@@ -8,9 +8,9 @@
 
 import { assert } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import { NO_BYTES } from "../base/protobuf.ts";
-import type { Steps } from "../base/scheduler.ts";
-import { WORK } from "../base/work.ts";
+import { NO_BYTES } from "../base/encoding/protobuf.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
+import { WORK } from "../base/resources/work.ts";
 import { QUEUE_KEYS } from "../proto/formats/bookkeeping.ts";
 import {
   isDeadline,

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { WORK } from "../base/work.ts";
+import { WORK } from "../base/resources/work.ts";
 import { bookkeepingKey } from "../proto/formats/bookkeeping.ts";
 import { type BatchParts, deleteBatch } from "./delete_batch.ts";
 import { eraseIndexes, eraseKeys, eraseQueues } from "./erasing.ts";

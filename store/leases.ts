@@ -11,7 +11,7 @@
  * @module
  */
 import sortedBtree from "sorted-btree";
-import type { Steps } from "../base/scheduler.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
 import { pathOf } from "../proto/formats/bookkeeping.ts";
 import { isLease, type LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import { positionOfLatin1 } from "../proto/formats/shard_layout.ts";
@@ -27,8 +27,8 @@ import type { GrantRequest, Range } from "../proto/generated/kvstore.ts";
 import type { LogPosition } from "./command.ts";
 import type { LeaseRow, Rows } from "./rows.ts";
 import type { Digest } from "./digest.ts";
-import { SegmentedMap } from "../base/segmented_map.ts";
-import { WORK } from "../base/work.ts";
+import { SegmentedMap } from "../base/collections/segmented_map.ts";
+import { WORK } from "../base/resources/work.ts";
 import type { StoreLimits } from "./limits.ts";
 
 /**

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { allSteps, type Steps } from "../base/scheduler.ts";
+import { allSteps, type Steps } from "../base/resources/scheduler.ts";
 
 /**
  * A result, or a generator that computes it in steps. Small requests return their result directly:

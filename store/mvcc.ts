@@ -9,9 +9,9 @@
  * @module
  */
 import { assert, DkvError } from "../base/errors.ts";
-import type { Mutable } from "../base/protobuf.ts";
-import { allSteps } from "../base/scheduler.ts";
-import type { StepTimer } from "../base/step_timer.ts";
+import type { Mutable } from "../base/encoding/protobuf.ts";
+import { allSteps } from "../base/resources/scheduler.ts";
+import type { StepTimer } from "../base/resources/step_timer.ts";
 import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import type { SearchStep } from "./key_index/expiry_minutes.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";

@@ -13,7 +13,7 @@
  */
 
 import { assert } from "../base/errors.ts";
-import { fromLatin1 } from "../base/latin1.ts";
+import { fromLatin1 } from "../base/encoding/latin1.ts";
 import { pathOf } from "../proto/formats/bookkeeping.ts";
 import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import { shardKeyOfRange } from "../proto/formats/shard_key.ts";

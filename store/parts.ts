@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { Mutable } from "../base/protobuf.ts";
+import type { Mutable } from "../base/encoding/protobuf.ts";
 import type { Catalogue } from "./catalogue.ts";
 import type { CommandBudget } from "./command_budget.ts";
 import type { Compactor } from "./compactor.ts";

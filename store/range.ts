@@ -11,9 +11,9 @@
  *
  * @module
  */
-import { compareBytes } from "../base/byte_order.ts";
-import { type Key, prefixEnd } from "../base/latin1.ts";
-import { NO_BYTES } from "../base/protobuf.ts";
+import { compareBytes } from "../base/encoding/byte_order.ts";
+import { type Key, prefixEnd } from "../base/encoding/latin1.ts";
+import { NO_BYTES } from "../base/encoding/protobuf.ts";
 import {
   BOOKKEEPING,
   BOOKKEEPING_HEAD_BYTES,

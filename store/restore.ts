@@ -20,8 +20,8 @@
  */
 
 import { hasCode } from "../base/errors.ts";
-import type { Steps } from "../base/scheduler.ts";
-import { WORK } from "../base/work.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
+import { WORK } from "../base/resources/work.ts";
 import { type Catalogue, DEFAULT } from "./catalogue.ts";
 import { Derivation, type DerivationNeeds } from "./indexes/derivation.ts";
 import { isEntryKey } from "./indexes/layout.ts";
@@ -39,7 +39,7 @@ import {
   type StoreState,
   type VersionView,
 } from "./rows.ts";
-import type { Mutable } from "../base/protobuf.ts";
+import type { Mutable } from "../base/encoding/protobuf.ts";
 import { recordOf, storedBytesOf } from "./mvcc.ts";
 import type { Compactor } from "./compactor.ts";
 import type { Leases } from "./leases.ts";

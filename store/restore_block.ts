@@ -6,8 +6,8 @@
  * @module
  */
 
+import { Reader, Writer } from "../base/encoding/protobuf.ts";
 import { DkvError } from "../base/errors.ts";
-import { Reader, Writer } from "../base/protobuf.ts";
 import { BLOCK_VERSIONS_MAX, VersionCursor } from "./block_meta.ts";
 import type { PlacedBlock, VersionBlock, VersionView } from "./rows.ts";
 

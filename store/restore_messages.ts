@@ -8,7 +8,7 @@
 
 import { hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import type { Mutable } from "../base/protobuf.ts";
+import type { Mutable } from "../base/encoding/protobuf.ts";
 import { queuePartsOf } from "../proto/formats/queue_path.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
 import {

@@ -15,9 +15,9 @@
 
 import { isErrorCode } from "../base/errors.ts";
 import { KIB } from "../base/limits.ts";
-import { encode, type Mutable, Reader } from "../base/protobuf.ts";
-import { lruMap } from "../base/lru.ts";
-import { SlidingMap } from "../base/sliding_map.ts";
+import { encode, type Mutable, Reader } from "../base/encoding/protobuf.ts";
+import { lruMap } from "../base/collections/lru.ts";
+import { SlidingMap } from "../base/collections/sliding_map.ts";
 import {
   readSession,
   type StoredResult,

@@ -53,7 +53,7 @@ import {
   type SessionCacheNeeds,
   type SessionPhase,
 } from "./session_cache.ts";
-import type { Mutable } from "../base/protobuf.ts";
+import type { Mutable } from "../base/encoding/protobuf.ts";
 import type { LogPosition } from "./command.ts";
 import type { SessionsState, ShardState, StoreState } from "./rows.ts";
 import type { StoreLimits } from "./limits.ts";

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { fromLatin1, toLatin1 } from "../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../base/encoding/latin1.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import { VERSION_OVERHEAD_BYTES } from "./block_meta.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";

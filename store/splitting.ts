@@ -7,7 +7,7 @@
  * @module
  */
 
-import type { Mutable } from "../base/protobuf.ts";
+import type { Mutable } from "../base/encoding/protobuf.ts";
 import type { Split } from "../proto/generated/entry.ts";
 import type { Digest } from "./digest.ts";
 import type { Ownership } from "./ownership.ts";

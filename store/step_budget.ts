@@ -7,11 +7,11 @@
  * @module
  */
 
-import { StepTimer } from "../base/step_timer.ts";
-import { KEYS_PER_STEP, type Meter } from "../base/work.ts";
+import { StepTimer } from "../base/resources/step_timer.ts";
+import { KEYS_PER_STEP, type Meter } from "../base/resources/work.ts";
 
 export interface StepLimits {
-  /** How many units of work (`base/work.ts`) one command does in a step. */
+  /** How many units of work (`base/resources/work.ts`) one command does in a step. */
   readonly keysPerStep: number;
   /**
    * How many changes of an unfinished command are kept in memory for watchers. If the command makes

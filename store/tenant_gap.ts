@@ -4,7 +4,7 @@
  * @module
  */
 
-import { prefixEnd } from "../base/latin1.ts";
+import { prefixEnd } from "../base/encoding/latin1.ts";
 import {
   inTenant,
   isDeclaration,

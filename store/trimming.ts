@@ -10,8 +10,8 @@
  * @module
  */
 
-import type { Mutable } from "../base/protobuf.ts";
-import type { Steps } from "../base/scheduler.ts";
+import type { Mutable } from "../base/encoding/protobuf.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
 import { INITIAL_WIDTH } from "../proto/formats/shard_layout.ts";
 import type { Digest } from "./digest.ts";
 import type { Mvcc } from "./mvcc.ts";

@@ -10,7 +10,7 @@
  *
  * @module
  */
-import { encode, type Mutable } from "../base/protobuf.ts";
+import { encode, type Mutable } from "../base/encoding/protobuf.ts";
 import { BUILT_IN_ROLES, ROOT_ROLE } from "../proto/formats/roles.ts";
 import { type Caller, isUnverified } from "./caller.ts";
 

@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { Steps } from "../base/scheduler.ts";
+import type { Steps } from "../base/resources/scheduler.ts";
 import { entryWith, type KeyVersion, type ReadPoint } from "./range.ts";
 import type { Entry } from "../proto/generated/kvstore.ts";
 import type { SomeValues } from "./rows.ts";

@@ -31,9 +31,9 @@
  *
  * @module
  */
-import type { Budget } from "../base/budget.ts";
+import type { Budget } from "../base/resources/budget.ts";
 import type { Settings } from "../base/config.ts";
-import type { StepTimer } from "../base/step_timer.ts";
+import type { StepTimer } from "../base/resources/step_timer.ts";
 import { type Caller, knownShardsOf } from "./caller.ts";
 import {
   eventBytes,

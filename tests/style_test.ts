@@ -181,9 +181,9 @@ const FILE_WRITE_REGEXP =
 
 /** The storage of replicas, which orders its own syncs, and the durable helper itself. */
 const FILE_WRITERS_REGEXP =
-  /^(cluster\/disk\/|cluster\/snapshot|base\/(background_)?files\.ts)/;
+  /^(cluster\/disk\/|cluster\/snapshot|base\/files\/(background_)?files\.ts)/;
 
-/** The number of lines with which other modules write files without `base/files.ts`. */
+/** The number of lines with which other modules write files without `base/files/files.ts`. */
 const DIRECT_WRITES: Readonly<Record<string, number>> = {
   // Temporary copies, which end with their command.
   "cli/backup.ts": 1,
@@ -503,11 +503,12 @@ needs(
     const notImported = code
       .filter(({ path }) => !/\/(node_timers|worker_requests)\.ts$/.test(path))
       .flatMap(({ path, text }) => {
-        const [imported = ""] = text.match(/\{[^}]*\} from "\S*base\/timer/) ??
-          [];
+        const [imported = ""] =
+          text.match(/\{[^}]*\} from "\S*base\/time\/timer/) ??
+            [];
         return [...new Set(text.match(timers))]
           .filter((name) => !imported.includes(name))
-          .map((name) => `${path}: import ${name} from base/timer.ts`);
+          .map((name) => `${path}: import ${name} from base/time/timer.ts`);
       });
     assertEquals(notImported, []);
   },
@@ -515,7 +516,7 @@ needs(
 
 needs(["read"], "style: modules do not print, but for the command line", () => {
   const code = modules().filter(({ path }) =>
-    !/^(cli\/(launch\/cluster|demo\/\w+)|base\/log|client\/transport\/web_runtime)\.ts$/
+    !/^(cli\/(launch\/cluster|demo\/\w+)|base\/monitoring\/log|client\/transport\/web_runtime)\.ts$/
       .test(path)
   ).map(({ path, text }) => ({ path, text: withoutComments(text) }));
   assertEquals(hits(code, /\bconsole\.\w+\(/), []);
@@ -731,13 +732,19 @@ needs(["read"], "style: a test's client of one node uses connectTo", () => {
   assertEquals(hits(sources(), regexp), []);
 });
 
-needs(["read"], "style: files are written durably, by base/files.ts", () => {
-  const counts = modules()
-    .filter(({ path }) => !FILE_WRITERS_REGEXP.test(path))
-    .map((file) => [file.path, hits([file], FILE_WRITE_REGEXP).length] as const)
-    .filter(([, count]) => count > 0);
-  assertEquals(Object.fromEntries(counts), DIRECT_WRITES);
-});
+needs(
+  ["read"],
+  "style: files are written durably, by base/files/files.ts",
+  () => {
+    const counts = modules()
+      .filter(({ path }) => !FILE_WRITERS_REGEXP.test(path))
+      .map((file) =>
+        [file.path, hits([file], FILE_WRITE_REGEXP).length] as const
+      )
+      .filter(([, count]) => count > 0);
+    assertEquals(Object.fromEntries(counts), DIRECT_WRITES);
+  },
+);
 
 needs(
   ["read"],

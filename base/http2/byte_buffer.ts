@@ -4,7 +4,7 @@
  * @module
  */
 
-import { allocate } from "../buffer_pool.ts";
+import { allocate } from "../resources/buffer_pool.ts";
 
 const NO_BYTES = new Uint8Array(0);
 const BYTES_MIN = 4096;

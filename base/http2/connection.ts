@@ -21,7 +21,7 @@
  */
 
 import { assert } from "../errors.ts";
-import { SlidingMap } from "../sliding_map.ts";
+import { SlidingMap } from "../collections/sliding_map.ts";
 import * as frame from "./frame.ts";
 import {
   ConnectionError,

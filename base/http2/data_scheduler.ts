@@ -6,8 +6,8 @@
  * @module
  */
 
-import { onSent } from "../buffer_pool.ts";
-import { SlidingMap } from "../sliding_map.ts";
+import { SlidingMap } from "../collections/sliding_map.ts";
+import { onSent } from "../resources/buffer_pool.ts";
 import {
   checkWindow,
   FRAME_BYTES_MAX,

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { latin1At } from "../latin1.ts";
+import { latin1At } from "../encoding/latin1.ts";
 import type { ByteBuffer } from "./byte_buffer.ts";
 
 export type Headers = readonly string[];

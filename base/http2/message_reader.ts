@@ -6,8 +6,12 @@
  * @module
  */
 
-import { allocate, type Allocator, giveBack } from "../buffer_pool.ts";
 import { DkvError } from "../errors.ts";
+import {
+  allocate,
+  type Allocator,
+  giveBack,
+} from "../resources/buffer_pool.ts";
 import { uint32 } from "./byte_buffer.ts";
 
 export const PREFIX_BYTES = 5;

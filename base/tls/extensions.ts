@@ -11,8 +11,8 @@
 // Deferred, because they take a tenth of a second to load, and only TLS needs them.
 import defer * as polyfill from "reflect-metadata";
 import defer * as x509 from "@peculiar/x509";
+import { lruMap } from "../collections/lru.ts";
 import { DkvError } from "../errors.ts";
-import { lruMap } from "../lru.ts";
 
 /** Parsing takes 2 ms, which a thousand connections with one certificate would each repeat. */
 const parsed = lruMap<string, x509.Extension[]>(256);

@@ -17,7 +17,7 @@
 import "reflect-metadata";
 import * as x509 from "@peculiar/x509";
 import { createPrivateKey } from "node:crypto";
-import { isIpAddress } from "../address.ts";
+import { isIpAddress } from "../network/address.ts";
 import { subjectKeyIdOf } from "./extensions.ts";
 import { nodeUri } from "./subject.ts";
 

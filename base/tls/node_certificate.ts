@@ -11,8 +11,8 @@ import {
   createSecureContext,
   type PeerCertificate,
 } from "node:tls";
+import { counted, withoutSecrets } from "../encoding/text.ts";
 import { DkvError } from "../errors.ts";
-import { counted, withoutSecrets } from "../text.ts";
 import {
   type CertificatePaths,
   certificatesIn,

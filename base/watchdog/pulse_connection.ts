@@ -6,9 +6,9 @@
  * @module
  */
 
-import { splitHostPort } from "../host_port.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import { WINDOW_BYTES_DEFAULT } from "../http2/frame.ts";
+import { splitHostPort } from "../network/host_port.ts";
 import type { PulseTarget } from "../pulse.ts";
 
 /** A connection with this many unanswered pulses counts as broken. */

@@ -6,9 +6,9 @@
  * @module
  */
 
+import { formatCount } from "../../base/encoding/text.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { formatCount } from "../../base/text.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { EXIT, exitCodeOf } from "../exit.ts";

@@ -7,7 +7,7 @@
 import { format } from "@std/fmt/bytes";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS, MIB } from "../../base/limits.ts";
-import { counted, escaped } from "../../base/text.ts";
+import { counted, escaped } from "../../base/encoding/text.ts";
 import { Admin } from "../../client/admin.ts";
 import {
   replicasText,

@@ -4,7 +4,12 @@
  * @module
  */
 
-import { counted, formatTime, printable, shortened } from "../../base/text.ts";
+import {
+  counted,
+  formatTime,
+  printable,
+  shortened,
+} from "../../base/encoding/text.ts";
 import { Admin } from "../../client/admin.ts";
 import type { Client } from "../../client/client.ts";
 import {

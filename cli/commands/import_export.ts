@@ -8,8 +8,8 @@
 
 import { crc32 } from "node:zlib";
 import { errorOfStep, hasCode } from "../../base/errors.ts";
-import { replaceFile } from "../../base/files.ts";
-import { counted, formatCount } from "../../base/text.ts";
+import { replaceFile } from "../../base/files/files.ts";
+import { counted, formatCount } from "../../base/encoding/text.ts";
 import { ExportWriter } from "../../client/admin/export_format.ts";
 import { Exporter } from "../../client/admin/exporter.ts";
 import {

@@ -7,8 +7,8 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import { attemptText, DkvError } from "../../base/errors.ts";
-import { fromLatin1 } from "../../base/latin1.ts";
-import { counted, printable } from "../../base/text.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
+import { counted, printable } from "../../base/encoding/text.ts";
 import type { Client } from "../../client/client.ts";
 import {
   type FieldValue,

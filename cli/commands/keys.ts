@@ -7,7 +7,7 @@
 import { Admin, type TreeNode } from "../../client/admin.ts";
 import { format } from "@std/fmt/bytes";
 import { assert, DkvError, hasCode } from "../../base/errors.ts";
-import { formatCount, printable, shortened } from "../../base/text.ts";
+import { formatCount, printable, shortened } from "../../base/encoding/text.ts";
 import type { Change, Client, Entry, Key } from "../../client/client.ts";
 import { bytesField } from "../../client/calls/result.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";

@@ -5,7 +5,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { printable } from "../../base/text.ts";
+import { printable } from "../../base/encoding/text.ts";
 import { Admin } from "../../client/admin.ts";
 import type { Client, Entry, Keyspace, Lock } from "../../client/client.ts";
 import { LowLevel } from "../../client/low_level.ts";

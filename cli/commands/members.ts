@@ -7,7 +7,7 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
-import { joinHostPort, splitHostPort } from "../../base/host_port.ts";
+import { joinHostPort, splitHostPort } from "../../base/network/host_port.ts";
 import { Admin } from "../../client/admin.ts";
 import type { Client } from "../../client/client.ts";
 import {
@@ -74,7 +74,7 @@ export const member = command({
   async run(cli) {
     const [action, words] = cli.action(ACTIONS);
     const address = words[2] || words[1];
-    const { addressProblem } = await import("../../base/address.ts");
+    const { addressProblem } = await import("../../base/network/address.ts");
     const problem = address && addressProblem(address);
     if (problem) throw new UsageError(problem);
     await using monitor = new Monitor(cli);
@@ -144,7 +144,7 @@ async function list({ cli, client, monitor }: Context): Promise<void> {
 
 async function add(context: Context, [nodeId, address]: ActionWords) {
   const members = await membersIn(context.monitor);
-  const { isSameAddress } = await import("../../base/address.ts");
+  const { isSameAddress } = await import("../../base/network/address.ts");
   const known = members.find((member) => member.nodeId === nodeId);
   if (known?.isStarted && isSameAddress(known.address, address)) {
     const text = `${nodeId} is already a member`;

@@ -4,8 +4,8 @@
  * @module
  */
 
-import { withoutSecrets } from "../../base/text.ts";
-import { Logger } from "../../base/log.ts";
+import { withoutSecrets } from "../../base/encoding/text.ts";
+import { Logger } from "../../base/monitoring/log.ts";
 import { checkPlatform } from "../../base/platform.ts";
 import { command } from "../command.ts";
 import { UsageError } from "../exit.ts";
@@ -97,7 +97,7 @@ async function runInProcess(
   { id, config, dataDir, certificates }: NodeSpec,
   { flags }: Invocation<typeof FLAGS>,
 ): Promise<number> {
-  const { memoryLimitOf } = await import("../../base/memory.ts");
+  const { memoryLimitOf } = await import("../../base/resources/memory.ts");
   // Find out the memory limit now, which may need the permission to run a program. The result is
   // kept.
   memoryLimitOf(config.settings);

@@ -4,8 +4,13 @@
  * @module
  */
 
-import { fromLatin1 } from "../../base/latin1.ts";
-import { counted, formatTime, printable, shortened } from "../../base/text.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
+import {
+  counted,
+  formatTime,
+  printable,
+  shortened,
+} from "../../base/encoding/text.ts";
 import { QueueOverview } from "../../client/admin/queue_overview.ts";
 import type {
   Client,

@@ -7,8 +7,8 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { counted } from "../../base/text.ts";
-import { delay } from "../../base/timer.ts";
+import { counted } from "../../base/encoding/text.ts";
+import { delay } from "../../base/time/timer.ts";
 import { Admin } from "../../client/admin.ts";
 import type { Client } from "../../client/client.ts";
 import type { Target } from "../../client/calls/keys.ts";

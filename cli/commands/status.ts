@@ -6,7 +6,7 @@
 
 import { format } from "@std/fmt/bytes";
 import { DkvError } from "../../base/errors.ts";
-import { formatTime } from "../../base/text.ts";
+import { formatTime } from "../../base/encoding/text.ts";
 import { type ActivityEvent, Admin } from "../../client/admin.ts";
 import type { NodeStatus } from "../../client/client.ts";
 import {

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { counted, printable } from "../../base/text.ts";
+import { counted, printable } from "../../base/encoding/text.ts";
 import { toBytes } from "../../client/calls/keys.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";

@@ -5,7 +5,7 @@
  */
 
 import { format as formatBytes } from "@std/fmt/bytes";
-import { escaped, formatCount, listed } from "../../base/text.ts";
+import { escaped, formatCount, listed } from "../../base/encoding/text.ts";
 import {
   Admin,
   type BusyClient,

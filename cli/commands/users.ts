@@ -4,10 +4,10 @@
  * @module
  */
 
+import { toLatin1 } from "../../base/encoding/latin1.ts";
+import { printable } from "../../base/encoding/text.ts";
 import { DkvError } from "../../base/errors.ts";
-import { toLatin1 } from "../../base/latin1.ts";
 import { afterChange } from "../../base/outcome.ts";
-import { printable } from "../../base/text.ts";
 import type { Keys } from "../../client/client.ts";
 import type { Access, Permission, User, Users } from "../../client/users.ts";
 import { BUILT_IN_ROLES } from "../../proto/formats/roles.ts";

@@ -9,7 +9,7 @@ import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { readConfig } from "../../base/config.ts";
 import { assert, DkvError } from "../../base/errors.ts";
-import { makeDirectory, writeJson } from "../../base/files.ts";
+import { makeDirectory, writeJson } from "../../base/files/files.ts";
 import {
   type Change,
   type Client,

@@ -6,8 +6,8 @@
 
 import { bold } from "../terminal.ts";
 import { setTimeout as delay } from "node:timers/promises";
+import { counted } from "../../base/encoding/text.ts";
 import { DkvError } from "../../base/errors.ts";
-import { counted } from "../../base/text.ts";
 import type { Change, Client, Entry } from "../../client/client.ts";
 import { closedLoop } from "../load.ts";
 import type { DemoCluster } from "./cluster.ts";

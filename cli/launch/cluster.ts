@@ -7,11 +7,11 @@
 
 import * as colors from "@std/fmt/colors";
 import { type Config, isForDevelopment, nodeOf } from "../../base/config.ts";
+import { counted } from "../../base/encoding/text.ts";
 import { DkvError } from "../../base/errors.ts";
-import { makeDirectory } from "../../base/files.ts";
-import { LineWriter } from "../../base/line_writer.ts";
-import { BECAME_LEADER, LISTENING } from "../../base/log.ts";
-import { counted } from "../../base/text.ts";
+import { makeDirectory } from "../../base/files/files.ts";
+import { LineWriter } from "../../base/monitoring/line_writer.ts";
+import { BECAME_LEADER, LISTENING } from "../../base/monitoring/log.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
 import type { GivenFlags } from "../arguments.ts";
 import { certificatesBeside, defaultConfig, typed } from "../installation.ts";

@@ -19,13 +19,13 @@
 import { dirname, resolve } from "node:path";
 import type { Config } from "../../base/config.ts";
 import { assert, DkvError } from "../../base/errors.ts";
-import { LISTENING } from "../../base/log.ts";
+import { LISTENING } from "../../base/monitoring/log.ts";
 import {
   type CertificatePaths,
   rootNamesPath,
 } from "../../base/tls/certificate_files.ts";
 import { MIB } from "../../base/limits.ts";
-import { memoryLimitOf } from "../../base/memory.ts";
+import { memoryLimitOf } from "../../base/resources/memory.ts";
 import manifest from "../../deno.json" with { type: "json" };
 import { variableOf } from "../flags.ts";
 import {

@@ -12,11 +12,15 @@
  */
 
 import { existsSync } from "node:fs";
-import { joinHostPort, PORT_MAX, splitHostPort } from "../../base/host_port.ts";
+import {
+  joinHostPort,
+  PORT_MAX,
+  splitHostPort,
+} from "../../base/network/host_port.ts";
 import { type Config, readConfig, readConfigJson } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
-import { writeJson } from "../../base/files.ts";
-import { hideFileFromGit } from "../../base/git_ignore.ts";
+import { writeJson } from "../../base/files/files.ts";
+import { hideFileFromGit } from "../../base/files/git_ignore.ts";
 import { LIMITS } from "../../base/limits.ts";
 
 export interface LocalClusterOptions {

@@ -8,9 +8,13 @@
  * @module
  */
 
-import { isIpAddress, isLoopback } from "../../base/address.ts";
 import { type Config, nodeOf } from "../../base/config.ts";
-import { type HostPort, joinHostPort, PORT_MAX } from "../../base/host_port.ts";
+import { isIpAddress, isLoopback } from "../../base/network/address.ts";
+import {
+  type HostPort,
+  joinHostPort,
+  PORT_MAX,
+} from "../../base/network/host_port.ts";
 
 /**
  * If nodes share a machine, this many ports after each node's port are permitted too, for nodes

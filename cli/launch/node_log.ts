@@ -5,8 +5,8 @@
  * @module
  */
 
-import { LineWriter } from "../../base/line_writer.ts";
-import type { LogSink } from "../../base/log.ts";
+import { LineWriter } from "../../base/monitoring/line_writer.ts";
+import type { LogSink } from "../../base/monitoring/log.ts";
 
 const UNCAUGHT_EVENTS = ["error", "unhandledrejection"] as const;
 

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { LOG_LEVELS } from "../../base/log.ts";
+import { LOG_LEVELS } from "../../base/monitoring/log.ts";
 import { choice, invalid, nonEmpty, text, toggle, valued } from "../flags.ts";
 
 const LOG_FORMATS = ["text", "json"] as const;

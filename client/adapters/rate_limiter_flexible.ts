@@ -9,7 +9,7 @@ import type { RateLimiterStoreAbstract } from "rate-limiter-flexible";
 // The main module of 11.6.2 has the type of this class, but not the class.
 import StoreAbstract from "rate-limiter-flexible/lib/RateLimiterStoreAbstract.js";
 import Result from "rate-limiter-flexible/lib/RateLimiterRes.js";
-import { clearInterval, setInterval } from "../../base/timer.ts";
+import { clearInterval, setInterval } from "../../base/time/timer.ts";
 import type { Keyspace } from "../client.ts";
 import {
   type AdapterOptions,

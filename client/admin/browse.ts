@@ -5,8 +5,8 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
-import { toLatin1 } from "../../base/latin1.ts";
+import { compareBytes } from "../../base/encoding/byte_order.ts";
+import { toLatin1 } from "../../base/encoding/latin1.ts";
 import {
   KEY_VALUE_BROWSE,
   type TreeNode,

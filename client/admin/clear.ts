@@ -10,7 +10,7 @@
 
 import { hasCode } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import {
   KEY_VALUE_LIST_LEASES,
   KEY_VALUE_REVOKE,

@@ -10,7 +10,7 @@ import {
   type MemberStatus,
   type NodeStatus,
 } from "../../proto/formats/node_status.ts";
-import { counted, listed } from "../../base/text.ts";
+import { counted, listed } from "../../base/encoding/text.ts";
 import type { ConnectionFailure } from "../transport/unreachable.ts";
 import { type ZoneMember, zoneVerdictOf } from "./zone_summary.ts";
 

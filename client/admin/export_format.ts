@@ -14,7 +14,7 @@
  * @module
  */
 
-import { escaped } from "../../base/text.ts";
+import { escaped } from "../../base/encoding/text.ts";
 import { bytesField } from "../calls/result.ts";
 
 /** A key and its value. */

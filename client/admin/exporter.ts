@@ -5,10 +5,10 @@
  * @module
  */
 
+import { toLatin1 } from "../../base/encoding/latin1.ts";
+import { counted } from "../../base/encoding/text.ts";
 import { hasCode } from "../../base/errors.ts";
-import { toLatin1 } from "../../base/latin1.ts";
-import { counted } from "../../base/text.ts";
-import { performance } from "../../base/timer.ts";
+import { performance } from "../../base/time/timer.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { shardKeyOf } from "../../proto/formats/shard_key.ts";
 import type { Client, Entry } from "../client.ts";

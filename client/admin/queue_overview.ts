@@ -7,7 +7,7 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
-import { fromLatin1, textOfKey, toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, textOfKey, toLatin1 } from "../../base/encoding/latin1.ts";
 import { shownQueue } from "../../proto/formats/queue_path.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";

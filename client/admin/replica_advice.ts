@@ -5,7 +5,7 @@
  * @module
  */
 
-import { counted } from "../../base/text.ts";
+import { counted } from "../../base/encoding/text.ts";
 import type { DatabaseInfo, DatabaseList } from "../databases/databases.ts";
 
 /** The fewest replicas of which a majority is left after the loss of one node. */

@@ -6,7 +6,7 @@
  */
 
 import type { DkvError } from "../../base/errors.ts";
-import { after, clearTimeout } from "../../base/timer.ts";
+import { after, clearTimeout } from "../../base/time/timer.ts";
 import { type CallLimits, noResponse } from "../transport/channel.ts";
 import type { Call, Endpoint } from "../transport/endpoints.ts";
 import { responseReader } from "../transport/messages.ts";

@@ -9,7 +9,7 @@
  */
 
 import { HISTORY_ADVICE } from "../../base/space_advice.ts";
-import { counted, formatCount } from "../../base/text.ts";
+import { counted, formatCount } from "../../base/encoding/text.ts";
 import {
   isFine,
   membersOf,

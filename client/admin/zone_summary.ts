@@ -5,7 +5,7 @@
  * @module
  */
 
-import { listed } from "../../base/text.ts";
+import { listed } from "../../base/encoding/text.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 
 /** A member of the cluster. */

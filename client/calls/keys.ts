@@ -4,7 +4,7 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
+import { compareBytes } from "../../base/encoding/byte_order.ts";
 import { DkvError } from "../../base/errors.ts";
 import { isBytes, isError } from "../../base/realms.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
@@ -20,7 +20,7 @@ import {
   intervalOf,
   type RangeBounds,
 } from "./bounds.ts";
-import { fromLatin1, textOfKey, toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, textOfKey, toLatin1 } from "../../base/encoding/latin1.ts";
 
 /** A key: text, which is stored as UTF-8, or bytes. Not empty. */
 export type Key = string | Uint8Array;

@@ -10,7 +10,7 @@
  * @module
  */
 
-import { copyOfBytes } from "../../base/protobuf.ts";
+import { copyOfBytes } from "../../base/encoding/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   halfOpen,

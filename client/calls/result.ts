@@ -9,8 +9,8 @@ import {
   isDeadline,
   type LeaseOrDeadline,
 } from "../../proto/formats/deadline.ts";
-import { toLatin1 } from "../../base/latin1.ts";
-import { decodeUtf8 } from "../../base/text.ts";
+import { toLatin1 } from "../../base/encoding/latin1.ts";
+import { decodeUtf8 } from "../../base/encoding/text.ts";
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
 import type { Range } from "../../proto/generated/kvstore_client.ts";
 
 /** A range of keys. `end` is exclusive, and empty if there is no upper bound. @internal */

@@ -7,9 +7,9 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { fromLatin1 } from "../../base/latin1.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
 import { LeftoverError } from "../../base/outcome.ts";
-import { delay } from "../../base/timer.ts";
+import { delay } from "../../base/time/timer.ts";
 import { parseField, pathOfField } from "../../proto/formats/index_field.ts";
 import {
   type CallOptions,

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
+import { compareBytes } from "../../base/encoding/byte_order.ts";
 import { isBytes, isDate } from "../../base/realms.ts";
 import { isPlainObject, type Path } from "../../proto/formats/extended_json.ts";
 import { type Container, isContainer } from "../../proto/formats/json_text.ts";

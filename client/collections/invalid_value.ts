@@ -4,8 +4,8 @@
  * @module
  */
 
+import { textOfKey } from "../../base/encoding/latin1.ts";
 import { DkvError } from "../../base/errors.ts";
-import { textOfKey } from "../../base/latin1.ts";
 import { nameOf } from "../calls/keys.ts";
 import type { Prefix } from "../calls/prefix.ts";
 

@@ -11,7 +11,7 @@
  */
 
 import { hasClass, hasCode } from "../../base/errors.ts";
-import { performance } from "../../base/timer.ts";
+import { performance } from "../../base/time/timer.ts";
 import { KEY_VALUE_TRANSACT } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../calls/arguments.ts";
 import {

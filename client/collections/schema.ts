@@ -14,7 +14,7 @@
  */
 
 import { isPromise } from "../../base/realms.ts";
-import { wallClockMs } from "../../base/timer.ts";
+import { wallClockMs } from "../../base/time/timer.ts";
 import {
   decodeExtendedJson,
   encodeExtendedJson,

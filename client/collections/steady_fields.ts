@@ -10,7 +10,7 @@
  */
 
 import { isBytes, isDate } from "../../base/realms.ts";
-import { wallClockMs } from "../../base/timer.ts";
+import { wallClockMs } from "../../base/time/timer.ts";
 import { MAX_DEPTH, type Path } from "../../proto/formats/extended_json.ts";
 import { type Container, isContainer } from "../../proto/formats/json_text.ts";
 import { idOf } from "./difference.ts";

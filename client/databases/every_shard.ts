@@ -5,7 +5,7 @@
  */
 
 import { allWrites } from "../../base/outcome.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import type { Shard, ShardCall, Shards } from "./shards.ts";
 import type { RetryOptions } from "../transport/endpoints.ts";
 

@@ -20,7 +20,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { delay } from "../../base/timer.ts";
+import { delay } from "../../base/time/timer.ts";
 import { rejected } from "../transport/caller.ts";
 import { closedError, type Connections } from "../transport/connections.ts";
 import { watchDeadlines } from "../transport/deadline_watcher.ts";

@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { ClientMethod } from "../../base/protobuf.ts";
+import type { ClientMethod } from "../../base/encoding/protobuf.ts";
 import type { CallLimits } from "../transport/channel.ts";
 import type {
   Endpoint,

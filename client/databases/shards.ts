@@ -22,7 +22,7 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
+import { compareBytes } from "../../base/encoding/byte_order.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import {
   shardHashOf,

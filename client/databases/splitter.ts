@@ -15,8 +15,8 @@ import {
   OutcomeUnknownError,
 } from "../../base/errors.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
-import { counted } from "../../base/text.ts";
-import { delay, performance } from "../../base/timer.ts";
+import { counted } from "../../base/encoding/text.ts";
+import { delay, performance } from "../../base/time/timer.ts";
 import {
   layoutOf,
   planCuts,

@@ -24,7 +24,7 @@ import type {
   KvMutation,
 } from "./types.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { toInteger } from "../transport/messages.ts";
 import { enqueueRequest } from "../operations/queue_message.ts";
 

@@ -17,7 +17,7 @@
 
 import * as streams from "node:stream/web";
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { fromLatin1 } from "../../base/latin1.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
 import {
   DENO_KV_QUEUE,
   DENO_KV_QUEUES,

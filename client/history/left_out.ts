@@ -11,11 +11,16 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
+import { compareBytes } from "../../base/encoding/byte_order.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { fromLatin1, prefixEnd, toLatin1 } from "../../base/latin1.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
-import { counted, formatCount, listed, printable } from "../../base/text.ts";
+import { fromLatin1, prefixEnd, toLatin1 } from "../../base/encoding/latin1.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
+import {
+  counted,
+  formatCount,
+  listed,
+  printable,
+} from "../../base/encoding/text.ts";
 import type { CallOptions } from "../calls/arguments.ts";
 import type { Client } from "../client.ts";
 import { requestsOf } from "../key_reader.ts";

@@ -6,13 +6,13 @@
  */
 
 import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
-import { fromLatin1, textOfKey, toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, textOfKey, toLatin1 } from "../../base/encoding/latin1.ts";
 import {
   mayAcceptPart,
   writeAccepted,
   writeRefused,
 } from "../../base/refused_writes.ts";
-import { counted } from "../../base/text.ts";
+import { counted } from "../../base/encoding/text.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { HISTORY_REVERT } from "../../proto/generated/kvstore_client.ts";
 import {

@@ -5,10 +5,10 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { fromLatin1 } from "../../base/latin1.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
 import { afterChange, LeftoverError } from "../../base/outcome.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
-import { delay } from "../../base/timer.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
+import { delay } from "../../base/time/timer.ts";
 import { decodeExtendedJson } from "../../proto/formats/extended_json.ts";
 import { fieldText, isDescending } from "../../proto/formats/index_field.ts";
 import { combineIndexLists } from "./totals.ts";

@@ -7,7 +7,7 @@
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { afterChange, allWrites } from "../../base/outcome.ts";
 import { isBytes } from "../../base/realms.ts";
-import { toLatin1 } from "../../base/latin1.ts";
+import { toLatin1 } from "../../base/encoding/latin1.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { shardKeyOf } from "../../proto/formats/shard_key.ts";
 import { type CallOptions, checkBytes } from "../calls/arguments.ts";

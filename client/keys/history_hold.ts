@@ -13,7 +13,7 @@ import {
   performance,
   setTimeout,
   type Timer,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { HISTORY_HOLD } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../calls/arguments.ts";

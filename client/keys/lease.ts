@@ -25,7 +25,7 @@ import {
   setTimeout,
   type Timer,
   TIMER_MS_MAX,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,

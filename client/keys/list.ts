@@ -9,8 +9,8 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
-import { encode } from "../../base/protobuf.ts";
+import { compareBytes } from "../../base/encoding/byte_order.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   KEY_VALUE_LIST,

@@ -10,7 +10,7 @@
 
 import { DkvError, hasCode, OutcomeUnknownError } from "../../base/errors.ts";
 import { LeftoverError } from "../../base/outcome.ts";
-import { counted } from "../../base/text.ts";
+import { counted } from "../../base/encoding/text.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { copyPlainData } from "../calls/plain_data.ts";
 import type {

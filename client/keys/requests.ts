@@ -6,9 +6,9 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { prefixEnd, textOfKey } from "../../base/latin1.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
-import { performance } from "../../base/timer.ts";
+import { prefixEnd, textOfKey } from "../../base/encoding/latin1.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
+import { performance } from "../../base/time/timer.ts";
 import { pathOf } from "../../proto/formats/bookkeeping.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {

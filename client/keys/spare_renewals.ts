@@ -25,7 +25,7 @@ import {
   clearTimeout,
   performance,
   type Timer,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
 import { ATTEMPT_MS, callOf, type Endpoints } from "../transport/endpoints.ts";
 

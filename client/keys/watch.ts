@@ -21,14 +21,14 @@
  */
 
 import { DkvError, hasCode, unreachable } from "../../base/errors.ts";
-import { encode } from "../../base/protobuf.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import { isPromise } from "../../base/realms.ts";
 import {
   clearTimeout,
   delay,
   performance,
   setTimeout,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 import type { ShardName } from "../../proto/formats/shard_layout.ts";
 import {
   KEY_VALUE_WATCH,

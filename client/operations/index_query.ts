@@ -6,7 +6,7 @@
  */
 
 import { isBytes, isDate } from "../../base/realms.ts";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
 import {
   encodeExtendedJson,
   isPlainObject,

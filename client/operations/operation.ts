@@ -5,7 +5,7 @@
  * @module
  */
 
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { isBytes, isPromise } from "../../base/realms.ts";
 import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import { queuePath } from "../../proto/formats/queue_path.ts";

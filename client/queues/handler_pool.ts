@@ -10,7 +10,7 @@
  * @module
  */
 
-import { performance } from "../../base/timer.ts";
+import { performance } from "../../base/time/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { StoreWaits } from "./handler_run.ts";
 import { isolation } from "./isolation.ts";

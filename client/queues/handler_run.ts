@@ -11,7 +11,12 @@
 
 import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { isPromise } from "../../base/realms.ts";
-import { after, clearTimeout, delay, type Timer } from "../../base/timer.ts";
+import {
+  after,
+  clearTimeout,
+  delay,
+  type Timer,
+} from "../../base/time/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,

@@ -14,7 +14,7 @@
  * @module
  */
 
-import { after, clearTimeout, delay } from "../../base/timer.ts";
+import { after, clearTimeout, delay } from "../../base/time/timer.ts";
 
 /**
  * A suspect's handler starts this late, so that other listeners can first give back the suspects

@@ -8,7 +8,7 @@
 
 import { hasClass, hasCode, lastFailureOf } from "../../base/errors.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
-import { delay } from "../../base/timer.ts";
+import { delay } from "../../base/time/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { Requests } from "../keys/requests.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";

@@ -25,7 +25,7 @@ import {
   clearTimeout,
   performance,
   type Timer,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
 import type { Owner } from "../databases/shard_owner.ts";
 import { sendSpare, SpareRenewals } from "../keys/spare_renewals.ts";

@@ -19,7 +19,12 @@
 
 import { hasCode, unreachable } from "../../base/errors.ts";
 import { isPromise } from "../../base/realms.ts";
-import { after, clearTimeout, delay, performance } from "../../base/timer.ts";
+import {
+  after,
+  clearTimeout,
+  delay,
+  performance,
+} from "../../base/time/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_GET_MESSAGE } from "../../proto/generated/kvstore_client.ts";
 import { randomLeaseId } from "../keys/lease_calls.ts";

@@ -7,9 +7,9 @@
 
 import { OutcomeUnknownError } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
-import type { ClientMethod } from "../../base/protobuf.ts";
+import type { ClientMethod } from "../../base/encoding/protobuf.ts";
 import { isPromise } from "../../base/realms.ts";
-import { decodeUtf8 } from "../../base/text.ts";
+import { decodeUtf8 } from "../../base/encoding/text.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   QUEUES_GET_MESSAGE,

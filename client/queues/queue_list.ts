@@ -5,9 +5,9 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
-import { decodeUtf8 } from "../../base/text.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
+import { decodeUtf8 } from "../../base/encoding/text.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";
 import { QUEUES_LIST_QUEUES } from "../../proto/generated/kvstore_client.ts";

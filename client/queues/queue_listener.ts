@@ -17,8 +17,13 @@ import {
 } from "../../base/errors.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { LeftoverError } from "../../base/outcome.ts";
-import { encode } from "../../base/protobuf.ts";
-import { after, clearTimeout, delay, performance } from "../../base/timer.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
+import {
+  after,
+  clearTimeout,
+  delay,
+  performance,
+} from "../../base/time/timer.ts";
 import {
   QUEUES_LISTEN,
   readListenResponse,

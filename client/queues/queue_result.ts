@@ -4,10 +4,10 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
+import { compareBytes } from "../../base/encoding/byte_order.ts";
 import { DkvError } from "../../base/errors.ts";
-import { encode } from "../../base/protobuf.ts";
-import { after, clearTimeout } from "../../base/timer.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
+import { after, clearTimeout } from "../../base/time/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_WATCH_MESSAGE } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../calls/arguments.ts";

@@ -11,7 +11,7 @@
 
 import { DkvError, hasClass, hasCode } from "../../base/errors.ts";
 import { isAggregateError } from "../../base/realms.ts";
-import { clearTimeout, setTimeout, type Timer } from "../../base/timer.ts";
+import { clearTimeout, setTimeout, type Timer } from "../../base/time/timer.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { MirrorTooLargeError } from "../recipes/mirror.ts";
 

@@ -10,7 +10,7 @@ import {
   clearTimeout,
   performance,
   type Timer,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 
 /** What {@linkcode RunningHandlers} needs from a `HandlerRun`. */
 interface Run {

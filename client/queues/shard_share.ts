@@ -7,7 +7,7 @@
 
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { hasCode } from "../../base/errors.ts";
-import { delay } from "../../base/timer.ts";
+import { delay } from "../../base/time/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import type { Finish } from "./listener_finishes.ts";

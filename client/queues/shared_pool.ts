@@ -20,7 +20,7 @@ import {
   performance,
   setTimeout,
   type Timer,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 import { HandlerPool, type PoolStream } from "./handler_pool.ts";
 import type { StoreWaits } from "./handler_run.ts";
 import type { HeldJob, ListenerSession } from "./listener_session.ts";

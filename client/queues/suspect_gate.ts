@@ -6,7 +6,7 @@
  * @module
  */
 
-import { after, clearTimeout, type Timer } from "../../base/timer.ts";
+import { after, clearTimeout, type Timer } from "../../base/time/timer.ts";
 import { isolation, reservedMsOf } from "./isolation.ts";
 import { waitsForStore } from "./job_state.ts";
 import type { HeldJob } from "./listener_session.ts";

@@ -9,7 +9,7 @@
  * @module
  */
 
-import { setTimeout } from "../../base/timer.ts";
+import { setTimeout } from "../../base/time/timer.ts";
 import { nextTurn } from "../transport/runtime.ts";
 
 /** After handlers have had the event loop for this time, no further handler starts in that turn. */

@@ -18,8 +18,8 @@
  * @module
  */
 
-import { fromLatin1 } from "../../base/latin1.ts";
-import { performance } from "../../base/timer.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
+import { performance } from "../../base/time/timer.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,

@@ -7,8 +7,8 @@
 
 import { LeftoverError } from "../../base/outcome.ts";
 import { DkvError, hasCode, lastFailureOf } from "../../base/errors.ts";
-import { fromLatin1 } from "../../base/latin1.ts";
-import { after, clearTimeout, delay } from "../../base/timer.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
+import { after, clearTimeout, delay } from "../../base/time/timer.ts";
 import { lockPrefix } from "../../proto/formats/lock_key.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { KEY_VALUE_LOCK } from "../../proto/generated/kvstore_client.ts";

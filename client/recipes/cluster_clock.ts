@@ -6,7 +6,7 @@
  * @module
  */
 
-import { performance } from "../../base/timer.ts";
+import { performance } from "../../base/time/timer.ts";
 import { skippedMs } from "../transport/elapsed_time.ts";
 
 /**

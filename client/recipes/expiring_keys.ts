@@ -5,8 +5,8 @@
  * @module
  */
 
-import { DeadlineHeap } from "../../base/deadline_heap.ts";
-import { SegmentedMap } from "../../base/segmented_map.ts";
+import { DeadlineHeap } from "../../base/collections/deadline_heap.ts";
+import { SegmentedMap } from "../../base/collections/segmented_map.ts";
 
 /** All times are Unix times by the cluster's clock. @internal */
 export class ExpiringKeys {

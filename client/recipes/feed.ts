@@ -31,7 +31,7 @@ import {
   performance,
   queueMicrotask,
   wallClockMs,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 import { pathOfBytes } from "../../proto/formats/bookkeeping.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { OptionKinds } from "../calls/arguments.ts";

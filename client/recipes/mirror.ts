@@ -8,13 +8,13 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { SegmentedMap } from "../../base/segmented_map.ts";
+import { SegmentedMap } from "../../base/collections/segmented_map.ts";
 import {
   after,
   clearTimeout,
   performance,
   TIMER_MS_MAX,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 import { type CallOptions, checkBytes } from "../calls/arguments.ts";
 import { closedError } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";

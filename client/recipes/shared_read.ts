@@ -7,7 +7,7 @@
  * @module
  */
 
-import { performance } from "../../base/timer.ts";
+import { performance } from "../../base/time/timer.ts";
 import type { Entry } from "../calls/result.ts";
 import { withCaller } from "../transport/caller.ts";
 import { Deadline } from "../transport/deadline.ts";

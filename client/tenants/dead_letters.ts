@@ -6,7 +6,7 @@
  */
 
 import { allWrites, inSteps } from "../../base/outcome.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { QUEUES_LIST_QUEUES } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../calls/arguments.ts";
 import { ALL_KEYS } from "../databases/every_shard.ts";

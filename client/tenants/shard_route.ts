@@ -5,8 +5,8 @@
  * @module
  */
 
-import { type ClientMethod, NO_BYTES } from "../../base/protobuf.ts";
-import { decodeUtf8 } from "../../base/text.ts";
+import { type ClientMethod, NO_BYTES } from "../../base/encoding/protobuf.ts";
+import { decodeUtf8 } from "../../base/encoding/text.ts";
 import { queuePath } from "../../proto/formats/queue_path.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";

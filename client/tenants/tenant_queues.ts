@@ -4,7 +4,7 @@
  * @module
  */
 
-import { textOfKey, toLatin1 } from "../../base/latin1.ts";
+import { textOfKey, toLatin1 } from "../../base/encoding/latin1.ts";
 import { queuePath } from "../../proto/formats/queue_path.ts";
 import { byUrgency, sumOfStatuses } from "../queues/queue_totals.ts";
 import { tenantPrefixOf } from "../../proto/formats/tenant.ts";

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
+import { compareBytes } from "../../base/encoding/byte_order.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { KEY_VALUE_SCAN_TENANTS } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../calls/arguments.ts";

@@ -6,7 +6,7 @@
  */
 
 import { inSteps } from "../../base/outcome.ts";
-import { decodeUtf8 } from "../../base/text.ts";
+import { decodeUtf8 } from "../../base/encoding/text.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { KEY_VALUE_ERASE_TENANT } from "../../proto/generated/kvstore_client.ts";
 import {

@@ -6,8 +6,8 @@
  * @module
  */
 
-import { allSteps } from "../../base/scheduler.ts";
-import { UNMETERED } from "../../base/work.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
+import { UNMETERED } from "../../base/resources/work.ts";
 import type { IndexSelection } from "../../proto/formats/index_selection.ts";
 import type { Entry } from "../calls/result.ts";
 import { includes, type Span } from "../calls/span.ts";

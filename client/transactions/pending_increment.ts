@@ -6,8 +6,8 @@
  * @module
  */
 
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
 import { DkvError } from "../../base/errors.ts";
-import { fromLatin1 } from "../../base/latin1.ts";
 import { decodeDecimal, isInt64 } from "../../proto/formats/decimal.ts";
 import { type Key, toBytes, type Value } from "../calls/keys.ts";
 import type { Expiry, Increment } from "../operations/operation.ts";

@@ -18,7 +18,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
 import { isPromise } from "../../base/realms.ts";
 import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import type { IndexSelection } from "../../proto/formats/index_selection.ts";

@@ -9,7 +9,7 @@
  * @module
  */
 
-import { delay, performance } from "../../base/timer.ts";
+import { delay, performance } from "../../base/time/timer.ts";
 import { queuePath } from "../../proto/formats/queue_path.ts";
 import {
   checkArgument,

@@ -17,7 +17,7 @@
  */
 
 import { isBytes } from "../../base/realms.ts";
-import { performance } from "../../base/timer.ts";
+import { performance } from "../../base/time/timer.ts";
 import { type CallOptions, checkValue } from "../calls/arguments.ts";
 import {
   describeKey,

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { joinHostPort, parseHostPort } from "../../base/host_port.ts";
+import { joinHostPort, parseHostPort } from "../../base/network/host_port.ts";
 import { DkvError } from "../../base/errors.ts";
 import { checkArgument } from "../calls/arguments.ts";
 

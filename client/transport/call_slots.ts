@@ -6,8 +6,8 @@
  * @module
  */
 
-import { SlidingMap } from "../../base/sliding_map.ts";
-import { performance } from "../../base/timer.ts";
+import { SlidingMap } from "../../base/collections/sliding_map.ts";
+import { performance } from "../../base/time/timer.ts";
 import type { Deadline } from "./deadline.ts";
 import { checkRoomInLine, type Line } from "./line.ts";
 import { LoadShedder } from "./load_shedder.ts";

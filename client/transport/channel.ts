@@ -9,8 +9,8 @@
 import { DkvError } from "../../base/errors.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
-import type { Writer } from "../../base/protobuf.ts";
-import { after, clearTimeout } from "../../base/timer.ts";
+import type { Writer } from "../../base/encoding/protobuf.ts";
+import { after, clearTimeout } from "../../base/time/timer.ts";
 import {
   API_VERSION,
   API_VERSION_HEADER,

@@ -7,7 +7,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { performance } from "../../base/timer.ts";
+import { performance } from "../../base/time/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   type Channel,

@@ -5,7 +5,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { performance } from "../../base/timer.ts";
+import { performance } from "../../base/time/timer.ts";
 import {
   type CallOptions,
   STEP_OF,

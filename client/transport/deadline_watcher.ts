@@ -14,7 +14,7 @@ import {
   performance,
   setInterval,
   type Timer,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 
 /** The time between two checks. */
 export const CHECK_INTERVAL_MS = 25;

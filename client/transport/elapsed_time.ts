@@ -15,7 +15,7 @@ import {
   setInterval,
   type Timer,
   wallClockMs,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 
 /** A smaller difference between the two clocks may come from rounding, which browsers do. */
 const JUMP_MS_MIN = 100;

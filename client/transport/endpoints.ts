@@ -19,7 +19,7 @@
  */
 
 import { DkvError, hasClass, hasCode } from "../../base/errors.ts";
-import { type ClientMethod, encode } from "../../base/protobuf.ts";
+import { type ClientMethod, encode } from "../../base/encoding/protobuf.ts";
 import {
   clearInterval,
   clearTimeout,
@@ -28,7 +28,7 @@ import {
   setInterval,
   setTimeout,
   type Timer,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 import {
   isLimited,
   type NodeStatus,

@@ -9,12 +9,16 @@
  * @module
  */
 
+import { toLatin1 } from "../../base/encoding/latin1.ts";
+import { encode, type Writer } from "../../base/encoding/protobuf.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
 import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
-import { toLatin1 } from "../../base/latin1.ts";
-import { encode, type Writer } from "../../base/protobuf.ts";
-import { clearInterval, setInterval, type Timer } from "../../base/timer.ts";
+import {
+  clearInterval,
+  setInterval,
+  type Timer,
+} from "../../base/time/timer.ts";
 import {
   type CallHandlers,
   type CallSettings,

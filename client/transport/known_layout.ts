@@ -5,7 +5,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { clearTimeout, setTimeout } from "../../base/timer.ts";
+import { clearTimeout, setTimeout } from "../../base/time/timer.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import {
   layoutOf,

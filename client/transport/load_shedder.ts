@@ -13,7 +13,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { performance } from "../../base/timer.ts";
+import { performance } from "../../base/time/timer.ts";
 
 /** In an overloaded line, a new call waits for at most this share of the missed timeout. */
 const WAIT_SHARE_MAX = 0.1;

@@ -13,7 +13,7 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
-import { delay, performance } from "../../base/timer.ts";
+import { delay, performance } from "../../base/time/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { toBase64Url, toBytes } from "../calls/keys.ts";
 import type { ConnectOptions } from "./connect_target.ts";

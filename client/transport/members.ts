@@ -8,7 +8,7 @@
  * @module
  */
 
-import { parseHostPort } from "../../base/host_port.ts";
+import { parseHostPort } from "../../base/network/host_port.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { mayConnect } from "./runtime.ts";
 

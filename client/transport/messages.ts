@@ -4,8 +4,8 @@
  * @module
  */
 
+import { Reader } from "../../base/encoding/protobuf.ts";
 import { DkvError, isErrorCode } from "../../base/errors.ts";
-import { Reader } from "../../base/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 
 /**

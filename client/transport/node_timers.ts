@@ -7,7 +7,7 @@
 
 import { performance } from "node:perf_hooks";
 import * as timers from "node:timers";
-import { realTime } from "../../base/real_time.ts";
+import { realTime } from "../../base/time/real_time.ts";
 
 // The functions are copied, because Vitest and `node:test` also replace them in `node:timers`.
 export const { setImmediate, clearImmediate } = timers;

@@ -8,7 +8,7 @@
  */
 
 import { assert, DkvError } from "../../base/errors.ts";
-import { performance } from "../../base/timer.ts";
+import { performance } from "../../base/time/timer.ts";
 import { type CallOptions, STEP_OF } from "../calls/arguments.ts";
 import type { FullTarget } from "../calls/keys.ts";
 import { onAbort } from "../calls/signals.ts";

@@ -7,8 +7,8 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { CLIENT_LIMITS, MIB } from "../../base/client_limits.ts";
-import { encode, type Writer } from "../../base/protobuf.ts";
-import { performance } from "../../base/timer.ts";
+import { encode, type Writer } from "../../base/encoding/protobuf.ts";
+import { performance } from "../../base/time/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { writePipelineOperation } from "../../proto/generated/kvstore_client.ts";
 import type { WholeCall } from "../calls/arguments.ts";

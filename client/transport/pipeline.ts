@@ -25,10 +25,10 @@
  * @module
  */
 
+import { SlidingMap } from "../../base/collections/sliding_map.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { encode } from "../../base/protobuf.ts";
-import { SlidingMap } from "../../base/sliding_map.ts";
-import { performance } from "../../base/timer.ts";
+import { performance } from "../../base/time/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   KEY_VALUE_PIPELINE,

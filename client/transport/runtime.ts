@@ -9,7 +9,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { hostname } from "node:os";
 import process from "node:process";
 import { createSecureContext } from "node:tls";
-import { clearTimeout, setTimeout } from "../../base/timer.ts";
+import { clearTimeout, setTimeout } from "../../base/time/timer.ts";
 
 export { readFileSync } from "node:fs";
 export { setImmediate, setImmediate as nextTurn } from "./node_timers.ts";

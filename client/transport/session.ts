@@ -6,7 +6,7 @@
  * @module
  */
 
-import { SlidingMap } from "../../base/sliding_map.ts";
+import { SlidingMap } from "../../base/collections/sliding_map.ts";
 
 /**
  * How far the sequence number of a write may be ahead of the oldest unsettled write. The store

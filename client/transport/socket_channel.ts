@@ -16,7 +16,7 @@
 import { connect, isIP, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
-import { splitHostPort } from "../../base/host_port.ts";
+import { splitHostPort } from "../../base/network/host_port.ts";
 import { DkvError } from "../../base/errors.ts";
 import { Http2Connection } from "../../base/http2/connection.ts";
 import { CANCEL } from "../../base/http2/frame.ts";
@@ -27,8 +27,8 @@ import {
   PREFIX_BYTES,
 } from "../../base/http2/message_reader.ts";
 import type { Http2Event, Http2Stream } from "../../base/http2/stream.ts";
-import { Writer } from "../../base/protobuf.ts";
-import { clearInterval, setInterval } from "../../base/timer.ts";
+import { Writer } from "../../base/encoding/protobuf.ts";
+import { clearInterval, setInterval } from "../../base/time/timer.ts";
 import { SILENT_TICKS_MAX } from "../../proto/formats/heartbeat.ts";
 import {
   type CallHandlers,

@@ -6,7 +6,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { isError } from "../../base/realms.ts";
-import { queueMicrotask, setTimeout } from "../../base/timer.ts";
+import { queueMicrotask, setTimeout } from "../../base/time/timer.ts";
 
 export { FetchChannel as DefaultChannel } from "./fetch_channel.ts";
 

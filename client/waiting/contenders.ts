@@ -22,7 +22,7 @@ import {
   setTimeout,
   type Timer,
   TIMER_MS_MAX,
-} from "../../base/timer.ts";
+} from "../../base/time/timer.ts";
 import { overlap, type Span } from "../calls/span.ts";
 import type { Deadline } from "../transport/deadline.ts";
 import { checkRoomInLine, type Line } from "../transport/line.ts";

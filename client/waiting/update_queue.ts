@@ -18,8 +18,8 @@
  * @module
  */
 
-import { SlidingMap } from "../../base/sliding_map.ts";
-import { performance } from "../../base/timer.ts";
+import { SlidingMap } from "../../base/collections/sliding_map.ts";
+import { performance } from "../../base/time/timer.ts";
 import type { Entry } from "../calls/result.ts";
 import { watchDeadlines } from "../transport/deadline_watcher.ts";
 import { checkRoomInLine } from "../transport/line.ts";

@@ -21,7 +21,7 @@
 
 import { Buffer } from "node:buffer";
 import { DkvError } from "../../base/errors.ts";
-import { headOf } from "../../base/files.ts";
+import { headOf } from "../../base/files/files.ts";
 import { damagedBackup, invalidBackup } from "./frame.ts";
 
 const MAGIC = 0xED0CDAED;

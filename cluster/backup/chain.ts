@@ -5,9 +5,9 @@
  * @module
  */
 
-import { joinBytes } from "../../base/bytes.ts";
+import { joinBytes } from "../../base/encoding/bytes.ts";
 import { isLease } from "../../proto/formats/deadline.ts";
-import { Reader } from "../../base/protobuf.ts";
+import { Reader } from "../../base/encoding/protobuf.ts";
 import {
   type MessageChange,
   type MessageRow,

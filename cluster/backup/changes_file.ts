@@ -19,7 +19,12 @@
 
 import { Buffer } from "node:buffer";
 import { hasCode } from "../../base/errors.ts";
-import { headOf, readPieces, replaceFile, writeAll } from "../../base/files.ts";
+import {
+  headOf,
+  readPieces,
+  replaceFile,
+  writeAll,
+} from "../../base/files/files.ts";
 import { MIB } from "../../base/limits.ts";
 import {
   BackupFrameReader,

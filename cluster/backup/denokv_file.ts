@@ -25,9 +25,9 @@ import {
   encodingOf,
   toDenoKvNumber,
 } from "../../proto/formats/denokv_value.ts";
-import { toLatin1 } from "../../base/latin1.ts";
+import { toLatin1 } from "../../base/encoding/latin1.ts";
 import { DkvError } from "../../base/errors.ts";
-import { headOf } from "../../base/files.ts";
+import { headOf } from "../../base/files/files.ts";
 import { denoKvQueuePath } from "../../proto/formats/queue_path.ts";
 import type { MessageRow } from "../../proto/generated/entry.ts";
 import { DEFAULT } from "../../store/catalogue.ts";

@@ -10,7 +10,7 @@
  * @module
  */
 
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import { Digest } from "../../store/digest.ts";
 import { Derivation, type Derived } from "../../store/indexes/derivation.ts";
 import { activeIndexOf, indexForKey } from "../../store/indexes/entries.ts";

@@ -17,7 +17,7 @@ import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { encode, Reader } from "../../base/protobuf.ts";
+import { encode, Reader } from "../../base/encoding/protobuf.ts";
 import {
   type UserRow,
   writeRole,

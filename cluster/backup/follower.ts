@@ -11,9 +11,9 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
+import { formatTime } from "../../base/encoding/text.ts";
 import { DkvError } from "../../base/errors.ts";
-import { isNoSpace, makeDirectory, NEW_FILE } from "../../base/files.ts";
-import { formatTime } from "../../base/text.ts";
+import { isNoSpace, makeDirectory, NEW_FILE } from "../../base/files/files.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import {
   Archive,

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { encode } from "../../base/protobuf.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import {
   type MessageRow,
   writeMessageBody,

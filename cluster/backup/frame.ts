@@ -33,9 +33,9 @@
 
 import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
-import { joinBytes, toBuffer } from "../../base/bytes.ts";
+import { joinBytes, toBuffer } from "../../base/encoding/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
-import { readPieces } from "../../base/files.ts";
+import { readPieces } from "../../base/files/files.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { hasVersion14, RELEASE } from "../../base/version.ts";
 import type { Point } from "../disk/timeline_block.ts";

@@ -11,9 +11,9 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { Reader } from "../../base/protobuf.ts";
-import { allSteps } from "../../base/scheduler.ts";
-import { counted } from "../../base/text.ts";
+import { Reader } from "../../base/encoding/protobuf.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
+import { counted } from "../../base/encoding/text.ts";
 import {
   isDeadline,
   leaseOfDeadline,

@@ -9,7 +9,7 @@
  * @module
  */
 
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import type {
   MessageChange,
   MessageHead,

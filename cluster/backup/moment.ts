@@ -17,8 +17,8 @@
  * @module
  */
 
+import { offsetText } from "../../base/encoding/text.ts";
 import { DkvError } from "../../base/errors.ts";
-import { offsetText } from "../../base/text.ts";
 import { CLOCK_ERROR_MS_MAX, steadyMs } from "../../store/eras.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { Boundary } from "../disk/timeline_table.ts";

@@ -5,14 +5,14 @@
  * @module
  */
 
-import { encode } from "../../base/protobuf.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import {
   type StoredPlacement,
   writeStoredDatabase,
 } from "../../proto/generated/entry.ts";
 import { DkvError } from "../../base/errors.ts";
 import { RELEASE } from "../../base/version.ts";
-import { formatTime } from "../../base/text.ts";
+import { formatTime } from "../../base/encoding/text.ts";
 import { ORIGIN, type SettingRow } from "../disk/timeline_block.ts";
 import type { Store } from "../../store.ts";
 import { DEFAULT, type GroupId, UNLIMITED } from "../../store/catalogue.ts";

@@ -7,7 +7,7 @@
 
 import { isLease } from "../../proto/formats/deadline.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { formatTime } from "../../base/text.ts";
+import { formatTime } from "../../base/encoding/text.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
 import { type Database, DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import {

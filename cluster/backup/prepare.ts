@@ -9,8 +9,8 @@
  * @module
  */
 
-import { type Key, textOfKey } from "../../base/latin1.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { type Key, textOfKey } from "../../base/encoding/latin1.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { BOOKKEEPING } from "../../proto/formats/bookkeeping.ts";
 import { BLOCK_BYTES, VersionCursor } from "../../store/block_meta.ts";
 import { isEntryKey } from "../../store/indexes/layout.ts";

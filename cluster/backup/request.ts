@@ -5,8 +5,8 @@
  * @module
  */
 
-import type { Pieces } from "../../base/bytes.ts";
-import { encode, Reader } from "../../base/protobuf.ts";
+import type { Pieces } from "../../base/encoding/bytes.ts";
+import { encode, Reader } from "../../base/encoding/protobuf.ts";
 import {
   type BackupRequest as RequestMessage,
   readBackupResponse,

@@ -10,7 +10,7 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
-import { type Mutable, NO_BYTES } from "../../base/protobuf.ts";
+import { type Mutable, NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { randomHex } from "../../base/random.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { pathOf } from "../../proto/formats/bookkeeping.ts";

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { syncDirectory } from "../../base/files.ts";
+import { syncDirectory } from "../../base/files/files.ts";
 import { archiveFiles } from "./archive.ts";
 
 export class BackupRetention {

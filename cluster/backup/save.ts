@@ -4,7 +4,7 @@
  * @module
  */
 
-import { replaceFile, writeAll } from "../../base/files.ts";
+import { replaceFile, writeAll } from "../../base/files/files.ts";
 import { BackupFrameReader } from "./frame.ts";
 import { type BackupContents, type OnProgress, scan } from "./scan.ts";
 

@@ -5,7 +5,7 @@
  */
 
 import { createHash, type Hash } from "node:crypto";
-import { toBuffer } from "../../base/bytes.ts";
+import { toBuffer } from "../../base/encoding/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import { packedBlocks } from "../disk/version_block.ts";
 import {

@@ -16,7 +16,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { NO_BYTES, Reader } from "../../base/protobuf.ts";
+import { NO_BYTES, Reader } from "../../base/encoding/protobuf.ts";
 import { renewedPosition } from "../../proto/formats/deadline.ts";
 import type { Leases } from "../../store/leases.ts";
 import type { Renewals } from "../../store/renewals.ts";

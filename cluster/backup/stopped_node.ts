@@ -7,7 +7,7 @@
 
 import { existsSync } from "node:fs";
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { readJson } from "../../base/files.ts";
+import { readJson } from "../../base/files/files.ts";
 import { LIMITS } from "../../base/limits.ts";
 import {
   checkDirectoryFormat,
@@ -15,7 +15,7 @@ import {
 } from "../../base/version.ts";
 import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { corruptError, NodeDamageError } from "../disk/errors.ts";
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import { Journal } from "../disk/journal.ts";
 import { SegmentFiles } from "../disk/journal_segments.ts";
 import { ReplicaStorage } from "../disk/replica_storage.ts";

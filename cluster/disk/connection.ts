@@ -6,7 +6,7 @@
  */
 
 import { type DkvError, hasCode } from "../../base/errors.ts";
-import type { StepTimer } from "../../base/step_timer.ts";
+import type { StepTimer } from "../../base/resources/step_timer.ts";
 import type { IndexMemory } from "../../store/lsm/memory.ts";
 import { translateError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";

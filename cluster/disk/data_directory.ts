@@ -14,20 +14,20 @@
  */
 
 import { z } from "zod";
-import { JsonFile } from "../../base/background_files.ts";
-import type { Cancel } from "../../base/clock.ts";
+import { JsonFile } from "../../base/files/background_files.ts";
+import type { Cancel } from "../../base/time/clock.ts";
 import { assert, type DkvError, hasCode } from "../../base/errors.ts";
 import {
   checked,
   isNoSpace,
   syncDirectory,
   unlessFull,
-} from "../../base/files.ts";
+} from "../../base/files/files.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Logger } from "../../base/log.ts";
-import type { Histogram } from "../../base/metrics.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import type { StepTimer } from "../../base/step_timer.ts";
+import type { Logger } from "../../base/monitoring/log.ts";
+import type { Histogram } from "../../base/monitoring/metrics.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import type { StepTimer } from "../../base/resources/step_timer.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import { StoreLoader } from "../../store/store_loader.ts";

@@ -14,8 +14,11 @@
  * @module
  */
 
-import { type OnDurable, syncLater } from "../../base/background_files.ts";
-import type { Scheduler } from "../../base/scheduler.ts";
+import {
+  type OnDurable,
+  syncLater,
+} from "../../base/files/background_files.ts";
+import type { Scheduler } from "../../base/resources/scheduler.ts";
 import { translateError } from "./errors.ts";
 
 /** Begins something on the disk, and calls `done` at once or later, with its error or null. */

@@ -6,7 +6,7 @@
 
 import { rmSync, statfsSync, statSync } from "node:fs";
 import { DkvError } from "../../base/errors.ts";
-import { isNoSpace } from "../../base/files.ts";
+import { isNoSpace } from "../../base/files/files.ts";
 
 /** The words with which either end refuses a copy, and by which its sender knows why it waits. */
 export const NO_ROOM = "has no room for the copy";

@@ -17,9 +17,9 @@
  */
 
 import { crc32 } from "node:zlib";
-import { toBuffer } from "../../base/bytes.ts";
+import { toBuffer } from "../../base/encoding/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
-import { Reader, Writer } from "../../base/protobuf.ts";
+import { Reader, Writer } from "../../base/encoding/protobuf.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";
 import {
   type JournalRecord,

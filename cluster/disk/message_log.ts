@@ -11,13 +11,13 @@
 
 import { crc32 } from "node:zlib";
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
-import { NO_BYTES, Writer } from "../../base/protobuf.ts";
+import { NO_BYTES, Writer } from "../../base/encoding/protobuf.ts";
 import {
   type MessageChange,
   writeMessageChange,
 } from "../../proto/generated/entry.ts";
 import type { StoreState } from "../../store/rows.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import { corruptError } from "./errors.ts";
 import { isBlob } from "./row_codec.ts";
 import { PAGE_BYTES, type Statements } from "./schema.ts";

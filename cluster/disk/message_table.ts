@@ -10,9 +10,9 @@
  */
 
 import { crc32 } from "node:zlib";
-import { fromLatin1 } from "../../base/latin1.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
 import { MIB } from "../../base/limits.ts";
-import { encode, NO_BYTES, Reader } from "../../base/protobuf.ts";
+import { encode, NO_BYTES, Reader } from "../../base/encoding/protobuf.ts";
 import {
   type MessageHead,
   type MessageRow,
@@ -22,7 +22,7 @@ import {
 } from "../../proto/generated/entry.ts";
 import type { Key } from "../../store/range.ts";
 import type { MessagePart, QueueRow } from "../../store/rows.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import { corruptError } from "./errors.ts";
 import {
   isBlob,

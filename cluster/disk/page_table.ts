@@ -6,9 +6,9 @@
  */
 
 import { crc32 } from "node:zlib";
-import type { Steps } from "../../base/scheduler.ts";
-import { StepTimer } from "../../base/step_timer.ts";
-import { stepsOf } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { StepTimer } from "../../base/resources/step_timer.ts";
+import { stepsOf } from "../../base/resources/work.ts";
 import { type IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
 import type { PageRows } from "../../store/lsm/page_file.ts";
 import { corruptError } from "./errors.ts";

@@ -7,7 +7,7 @@
  * @module
  */
 
-import { joinBytes } from "../../base/bytes.ts";
+import { joinBytes } from "../../base/encoding/bytes.ts";
 
 type ColumnValue = number | string | Uint8Array;
 

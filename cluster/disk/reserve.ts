@@ -19,7 +19,7 @@
 import { randomFillSync } from "node:crypto";
 import { dirname } from "node:path";
 import { hasCode } from "../../base/errors.ts";
-import { unlessFull } from "../../base/files.ts";
+import { unlessFull } from "../../base/files/files.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 
 /** The reserve has this part of the size of the data, unless its least size is more. */

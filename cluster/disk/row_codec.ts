@@ -6,7 +6,7 @@
  */
 
 import { crc32 } from "node:zlib";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
 import type {
   CatalogueRow,
   LeaseRow,

@@ -7,7 +7,7 @@
 
 import type { DatabaseSync, SQLOutputValue } from "node:sqlite";
 import { MIB } from "../../base/limits.ts";
-import { stepsOf } from "../../base/work.ts";
+import { stepsOf } from "../../base/resources/work.ts";
 import { corruptError, translateErrors } from "./errors.ts";
 import { integrityProblem, openDatabase, pragmaOf } from "./schema.ts";
 

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { fromLatin1 } from "../../base/latin1.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
 import type { SessionRow, SessionRows } from "../../store/rows.ts";
 import { type SessionColumns, sessionColumns, sessionOf } from "./row_codec.ts";
 import type { Statements } from "./schema.ts";

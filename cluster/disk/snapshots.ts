@@ -10,7 +10,7 @@
 import { DkvError } from "../../base/errors.ts";
 import { dirname } from "node:path";
 import { LIMITS, MIB } from "../../base/limits.ts";
-import { VERIFY_PERCENT } from "../../base/scheduler.ts";
+import { VERIFY_PERCENT } from "../../base/resources/scheduler.ts";
 import { availableBytes, fileBytes, NO_ROOM } from "./free_space.ts";
 import type { ObsoleteFiles } from "./obsolete_files.ts";
 import { randomHex } from "../../base/random.ts";

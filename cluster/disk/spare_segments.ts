@@ -16,8 +16,8 @@
  * @module
  */
 
-import type { OnDurable } from "../../base/background_files.ts";
 import { hasCode } from "../../base/errors.ts";
+import type { OnDurable } from "../../base/files/background_files.ts";
 import { writeSalt } from "./journal_salt.ts";
 import type { Segment, Segments, Syncable } from "./journal_segments.ts";
 

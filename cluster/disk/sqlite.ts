@@ -34,7 +34,7 @@ import {
   type BlockRange,
   VersionTable,
 } from "./version_table.ts";
-import { fromLatin1 } from "../../base/latin1.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import type {
   CatalogueRow,
@@ -54,7 +54,7 @@ import { fileFormatAt } from "./schema.ts";
 import { SessionTable } from "./session_table.ts";
 import { scannedOf } from "./version_block.ts";
 import { verifySteps } from "./verify.ts";
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import { Commits } from "./commits.ts";
 import {
   Connection,

@@ -13,7 +13,7 @@
  * @module
  */
 
-import { type Reader, Writer } from "../../base/protobuf.ts";
+import { type Reader, Writer } from "../../base/encoding/protobuf.ts";
 import type { TimeOfDay } from "../../store/eras.ts";
 import type { LeaseRow, SettingRow, StoreState } from "../../store/rows.ts";
 

@@ -11,8 +11,8 @@
  */
 
 import { crc32 } from "node:zlib";
+import { Reader } from "../../base/encoding/protobuf.ts";
 import { KIB, LIMITS } from "../../base/limits.ts";
-import { Reader } from "../../base/protobuf.ts";
 import type { StoreState } from "../../store/rows.ts";
 import { corruptError } from "./errors.ts";
 import { isBlob, type TimelineColumns } from "./row_codec.ts";

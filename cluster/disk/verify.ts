@@ -5,7 +5,7 @@
  */
 
 import type { DatabaseSync } from "node:sqlite";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import { corruptError } from "./errors.ts";
 import { MessageLog } from "./message_log.ts";
 import { MessageTable } from "./message_table.ts";

@@ -32,7 +32,7 @@ import type {
 } from "../../store/rows.ts";
 import { corruptError } from "./errors.ts";
 import { isBlob } from "./row_codec.ts";
-import { Reader, Writer } from "../../base/protobuf.ts";
+import { Reader, Writer } from "../../base/encoding/protobuf.ts";
 
 /** The columns of table `event`, without the values. */
 export type BlockMetaColumns = [

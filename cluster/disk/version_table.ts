@@ -11,8 +11,8 @@
  * @module
  */
 
-import { joinBytes } from "../../base/bytes.ts";
-import type { StepTimer } from "../../base/step_timer.ts";
+import { joinBytes } from "../../base/encoding/bytes.ts";
+import type { StepTimer } from "../../base/resources/step_timer.ts";
 import {
   Block,
   BlockMeta,
@@ -31,7 +31,7 @@ import type {
   VersionView,
 } from "../../store/rows.ts";
 import type { CachedValues } from "../../store/value_cache.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import { corruptError } from "./errors.ts";
 import { PagePacker } from "./page_packer.ts";
 import type { Statements } from "./schema.ts";

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { VERIFY_PERCENT } from "../../base/scheduler.ts";
+import { VERIFY_PERCENT } from "../../base/resources/scheduler.ts";
 
 /** A step seems very long if the whole process was suspended meanwhile. */
 const PAUSE_MS_MAX = 30_000;

@@ -6,9 +6,9 @@
  * @module
  */
 
+import { offsetText } from "../../base/encoding/text.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { GroupBudgets } from "../../base/resources.ts";
-import { offsetText } from "../../base/text.ts";
+import type { GroupBudgets } from "../../base/resources/resources.ts";
 import type { Command } from "../../proto/generated/entry.ts";
 import type { RefusalCode } from "../../proto/generated/peer.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";

@@ -18,7 +18,7 @@ import type {
 import { decodeCommand } from "../../store/command.ts";
 import { checkCommand } from "../../store/operations/table.ts";
 import type { Command } from "../../proto/generated/entry.ts";
-import type { Budget } from "../../base/budget.ts";
+import type { Budget } from "../../base/resources/budget.ts";
 import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { HISTORY_ADVICE } from "../../base/space_advice.ts";
 import type { Message } from "../../replicate/message.ts";

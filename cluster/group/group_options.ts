@@ -5,15 +5,15 @@
  */
 
 import type { RefusalCode } from "../../proto/generated/peer.ts";
-import type { GroupBudgets } from "../../base/resources.ts";
-import type { Priority, Step } from "../../base/scheduler.ts";
+import type { GroupBudgets } from "../../base/resources/resources.ts";
+import type { Priority, Step } from "../../base/resources/scheduler.ts";
 import type { Settings } from "../../base/config.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { LargeEntries } from "../disk/large_entries.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { DiskRoom } from "../disk/room.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { TimeZones } from "../../base/time_zone.ts";
+import type { TimeZones } from "../../base/time/time_zone.ts";
 import type { ClockReading, RequestTimes } from "./request_timer.ts";
 import type { ChangeRefusal } from "./join.ts";
 import type { ClockReadings } from "./wall_clock.ts";

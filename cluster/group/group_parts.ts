@@ -32,7 +32,7 @@
 
 import { commandBytesMaxOf } from "../../base/config.ts";
 import type { DkvError } from "../../base/errors.ts";
-import { GroupBudgets } from "../../base/resources.ts";
+import { GroupBudgets } from "../../base/resources/resources.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import type { Message } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";

@@ -6,7 +6,7 @@
  */
 
 import type { DkvError } from "../../base/errors.ts";
-import type { GroupBudgets } from "../../base/resources.ts";
+import type { GroupBudgets } from "../../base/resources/resources.ts";
 
 export interface HeldWrite {
   readonly deadlineTick: number;

@@ -1,12 +1,12 @@
 /**
  * Runs the work of a group that may take longer than a time slice. The node's scheduler
- * (`base/scheduler.ts`) runs such a job step by step, and lets Raft go on in between. Without that,
- * a large delete would hold up heartbeats until the followers elect another leader.
+ * (`base/resources/scheduler.ts`) runs such a job step by step, and lets Raft go on in between.
+ * Without that, a large delete would hold up heartbeats until the followers elect another leader.
  *
  * @module
  */
 
-import type { Step } from "../../base/scheduler.ts";
+import type { Step } from "../../base/resources/scheduler.ts";
 import type { GroupOutputs } from "./group_options.ts";
 
 export type Job =

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { isSameAddress } from "../../base/address.ts";
+import { isSameAddress } from "../../base/network/address.ts";
 import { isInvitedByAddress, nodeOfMember } from "../peer/identity.ts";
 import { isJoint, membersOf, placeOf } from "../../replicate/members.ts";
 import type {

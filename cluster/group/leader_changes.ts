@@ -16,7 +16,7 @@
  */
 
 import type { Settings } from "../../base/config.ts";
-import { BECAME_LEADER, IS_ELECTION } from "../../base/log.ts";
+import { BECAME_LEADER, IS_ELECTION } from "../../base/monitoring/log.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import { isVoter } from "../../replicate/members.ts";
 import type { MemberId, Message, Term } from "../../replicate/message.ts";

@@ -11,8 +11,8 @@
  * @module
  */
 
-import type { Budget } from "../../base/budget.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
+import type { Budget } from "../../base/resources/budget.ts";
 import type { QueueMessage } from "../../proto/generated/kvstore.ts";
 import type {
   MessageName,

@@ -12,8 +12,8 @@
  * @module
  */
 
-import type { Budget } from "../../base/budget.ts";
 import { DkvError } from "../../base/errors.ts";
+import type { Budget } from "../../base/resources/budget.ts";
 import type { Index } from "../../replicate/message.ts";
 
 const NOT_CONFIRMED =

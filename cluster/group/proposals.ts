@@ -18,8 +18,8 @@
  * @module
  */
 
-import { giveBack, isBorrowed } from "../../base/buffer_pool.ts";
-import type { GroupBudgets } from "../../base/resources.ts";
+import { giveBack, isBorrowed } from "../../base/resources/buffer_pool.ts";
+import type { GroupBudgets } from "../../base/resources/resources.ts";
 import type { Caller } from "../../store/caller.ts";
 import {
   batchCommands,
@@ -38,7 +38,7 @@ import {
   POSTPONED,
 } from "../../store/command_budget.ts";
 import type { Result, ResultOf } from "../../store/result.ts";
-import { SlidingMap } from "../../base/sliding_map.ts";
+import { SlidingMap } from "../../base/collections/sliding_map.ts";
 import type { CallHandle } from "../../base/call.ts";
 import { HeldWrites } from "./held_writes.ts";
 

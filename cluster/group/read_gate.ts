@@ -15,7 +15,7 @@
  * @module
  */
 
-import type { Budget } from "../../base/budget.ts";
+import type { Budget } from "../../base/resources/budget.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { usesData } from "../../store/authorization.ts";

@@ -19,9 +19,9 @@
  * @module
  */
 
-import { CronSchedule, type Occurrence } from "../../base/cron.ts";
 import { DkvError } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
+import { CronSchedule, type Occurrence } from "../../base/time/cron.ts";
 import type { PlannedOccurrence } from "../../proto/generated/entry.ts";
 import type { Store } from "../../store.ts";
 import type { CronTimer } from "../../store/queues/schedules.ts";

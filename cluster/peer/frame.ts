@@ -9,11 +9,11 @@
  * @module
  */
 
-import { borrow } from "../../base/buffer_pool.ts";
+import { borrow } from "../../base/resources/buffer_pool.ts";
 import type { Buffer } from "node:buffer";
-import { toBuffer } from "../../base/bytes.ts";
+import { toBuffer } from "../../base/encoding/bytes.ts";
 import type { DkvError } from "../../base/errors.ts";
-import { Reader, Writer } from "../../base/protobuf.ts";
+import { Reader, Writer } from "../../base/encoding/protobuf.ts";
 import {
   type Hello,
   type Message,

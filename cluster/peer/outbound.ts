@@ -15,13 +15,13 @@
  * @module
  */
 
-import { giveBack, isBorrowed } from "../../base/buffer_pool.ts";
+import { giveBack, isBorrowed } from "../../base/resources/buffer_pool.ts";
 import type { Buffer } from "node:buffer";
+import { Reader } from "../../base/encoding/protobuf.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Logger, LogLevel } from "../../base/log.ts";
-import { Histogram, NETWORK_BOUNDS_S } from "../../base/metrics.ts";
-import { Reader } from "../../base/protobuf.ts";
+import type { Logger, LogLevel } from "../../base/monitoring/log.ts";
+import { Histogram, NETWORK_BOUNDS_S } from "../../base/monitoring/metrics.ts";
 import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import {
   type Envelope,

@@ -20,10 +20,10 @@
 
 import { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
-import type { Logger, LogLevel } from "../../base/log.ts";
+import type { Logger, LogLevel } from "../../base/monitoring/log.ts";
 import type { Message } from "../../replicate/message.ts";
 import { DkvError } from "../../base/errors.ts";
-import { Reader } from "../../base/protobuf.ts";
+import { Reader } from "../../base/encoding/protobuf.ts";
 import {
   type Hello,
   type Messages,

@@ -7,7 +7,7 @@
  */
 
 import * as grpc from "@grpc/grpc-js";
-import { lookupMsOf } from "../../base/address.ts";
+import { lookupMsOf } from "../../base/network/address.ts";
 import { clientOf, closeLater } from "./rpc.ts";
 
 /**

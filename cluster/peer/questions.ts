@@ -11,7 +11,7 @@ import type * as grpc from "@grpc/grpc-js";
 import { DkvError } from "../../base/errors.ts";
 import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import type { CertifiedCall } from "../../base/tls/subject.ts";
-import { Reader } from "../../base/protobuf.ts";
+import { Reader } from "../../base/encoding/protobuf.ts";
 import {
   type Hello,
   readReport,

@@ -8,11 +8,11 @@
  * @module
  */
 
-import { targetOf } from "../../base/name_resolver.ts";
+import { targetOf } from "../../base/network/name_resolver.ts";
 import type { Buffer } from "node:buffer";
 import * as grpc from "@grpc/grpc-js";
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
-import { lookupMsOf } from "../../base/address.ts";
+import { lookupMsOf } from "../../base/network/address.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import { DkvError, isErrorCode } from "../../base/errors.ts";
 import { SERVER_NAME } from "../../base/tls/peer_credentials.ts";

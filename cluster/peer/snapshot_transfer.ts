@@ -19,7 +19,7 @@ import type { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { Reader } from "../../base/protobuf.ts";
+import { Reader } from "../../base/encoding/protobuf.ts";
 import {
   type Hello,
   readSnapshotChunk,

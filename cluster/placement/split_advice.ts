@@ -7,9 +7,9 @@
  */
 
 import type { Settings } from "../../base/config.ts";
-import type { Key } from "../../base/latin1.ts";
+import type { Key } from "../../base/encoding/latin1.ts";
+import { formatCount } from "../../base/encoding/text.ts";
 import { MIB } from "../../base/limits.ts";
-import { formatCount } from "../../base/text.ts";
 import {
   INITIAL_WIDTH,
   rangeOfShard,

@@ -13,8 +13,8 @@
  * @module
  */
 
-import type { Logger } from "../../base/log.ts";
-import type { Scheduler } from "../../base/scheduler.ts";
+import type { Logger } from "../../base/monitoring/log.ts";
+import type { Scheduler } from "../../base/resources/scheduler.ts";
 import type { Index } from "../../replicate/message.ts";
 import {
   type CatalogueReader,

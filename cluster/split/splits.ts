@@ -20,7 +20,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Scheduler } from "../../base/scheduler.ts";
+import type { Scheduler } from "../../base/resources/scheduler.ts";
 import type {
   CatalogueChange,
   SplitStep,

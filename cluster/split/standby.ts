@@ -16,8 +16,13 @@
 
 import { assert, DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS, MIB } from "../../base/limits.ts";
-import type { Logger } from "../../base/log.ts";
-import type { Priority, Scheduler, Step, Steps } from "../../base/scheduler.ts";
+import type { Logger } from "../../base/monitoring/log.ts";
+import type {
+  Priority,
+  Scheduler,
+  Step,
+  Steps,
+} from "../../base/resources/scheduler.ts";
 import { entryBytes } from "../../replicate/log.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { Index, LogEntry } from "../../replicate/message.ts";

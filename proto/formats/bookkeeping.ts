@@ -17,7 +17,7 @@
  * @module
  */
 
-import type { Key } from "../../base/latin1.ts";
+import type { Key } from "../../base/encoding/latin1.ts";
 
 /**
  * The prefix of all bookkeeping keys; every key of a program sorts before it. It has 17 bytes

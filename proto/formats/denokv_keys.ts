@@ -12,7 +12,7 @@
  * @module
  */
 
-import type { Key } from "../../base/latin1.ts";
+import type { Key } from "../../base/encoding/latin1.ts";
 
 const ENTRIES = "denokv/";
 const COMMITS = "denokv.commits/";

@@ -6,7 +6,7 @@
  */
 
 import { decodeKey, encodeKey, type KeyPart } from "./denokv_key.ts";
-import { fromLatin1, type Key, prefixEnd } from "../../base/latin1.ts";
+import { fromLatin1, type Key, prefixEnd } from "../../base/encoding/latin1.ts";
 import { entryPrefixLength, parseEntryKey } from "./denokv_keys.ts";
 
 /**

@@ -20,10 +20,10 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import type { Key } from "../../base/latin1.ts";
+import type { Key } from "../../base/encoding/latin1.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { type Meter, WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { type Meter, WORK } from "../../base/resources/work.ts";
 import { isDescending, pathOfField } from "./index_field.ts";
 import { invertBytes, isNullAt, valueEnd } from "./index_value.ts";
 import { countParts, parseExactly } from "./json_text.ts";

@@ -25,10 +25,10 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { type Key, prefixEnd } from "../../base/latin1.ts";
+import { type Key, prefixEnd } from "../../base/encoding/latin1.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { type Meter, WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { type Meter, WORK } from "../../base/resources/work.ts";
 import type { Bounds } from "./index_bounds.ts";
 import { type IndexMessage, variantOf } from "./index_definition.ts";
 import {

@@ -20,7 +20,7 @@
  * @module
  */
 
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { isBytes, isDate } from "../../base/realms.ts";
 import { isPlainObject } from "./extended_json.ts";

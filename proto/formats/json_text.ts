@@ -7,8 +7,8 @@
  * @module
  */
 
-import { allSteps } from "../../base/scheduler.ts";
-import { UNMETERED } from "../../base/work.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
+import { UNMETERED } from "../../base/resources/work.ts";
 import { closingQuote, parseInSteps } from "./json_parser.ts";
 
 /**

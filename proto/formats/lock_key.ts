@@ -12,7 +12,7 @@
  * @module
  */
 
-import type { Key } from "../../base/latin1.ts";
+import type { Key } from "../../base/encoding/latin1.ts";
 import { bookkeepingKey, pathOf } from "./bookkeeping.ts";
 
 /** Follows the name of a lock of dkv's API, so a name must not contain it. */

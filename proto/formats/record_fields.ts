@@ -15,8 +15,8 @@
 
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { isError } from "../../base/realms.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { type Meter, WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { type Meter, WORK } from "../../base/resources/work.ts";
 import { foldCase } from "./case_folding.ts";
 import { encodeValue, NULL } from "./index_value.ts";
 import { parseInSteps } from "./json_parser.ts";

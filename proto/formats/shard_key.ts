@@ -17,7 +17,7 @@
  * @module
  */
 
-import { type Key, toLatin1 } from "../../base/latin1.ts";
+import { type Key, toLatin1 } from "../../base/encoding/latin1.ts";
 import {
   BOOKKEEPING_HEAD_BYTES,
   isBookkeeping,

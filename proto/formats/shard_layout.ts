@@ -21,7 +21,7 @@
  * @module
  */
 
-import type { Key } from "../../base/latin1.ts";
+import type { Key } from "../../base/encoding/latin1.ts";
 import { shardHashOf, shardHashOfLatin1 } from "./shard_key.ts";
 
 /** How the keys of a database are divided among its shards. Never changed: a split replaces it. */

@@ -9,7 +9,7 @@
  * @module
  */
 
-import type { Key } from "../../base/latin1.ts";
+import type { Key } from "../../base/encoding/latin1.ts";
 
 /**
  * What a declaration begins with. The first byte never occurs in UTF-8. Otherwise, somebody could

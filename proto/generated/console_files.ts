@@ -41,30 +41,30 @@ export const PACKAGES: Readonly<Record<string, string>> = {
   "preact/hooks": preact_hooks,
 };
 
-import base_buffer_pool_ts from "../../base/buffer_pool.ts" with { type: "text" };
-import base_byte_order_ts from "../../base/byte_order.ts" with { type: "text" };
 import base_client_limits_ts from "../../base/client_limits.ts" with { type: "text" };
-import base_deadline_heap_ts from "../../base/deadline_heap.ts" with { type: "text" };
+import base_collections_deadline_heap_ts from "../../base/collections/deadline_heap.ts" with { type: "text" };
+import base_collections_segmented_map_ts from "../../base/collections/segmented_map.ts" with { type: "text" };
+import base_collections_sliding_map_ts from "../../base/collections/sliding_map.ts" with { type: "text" };
+import base_encoding_byte_order_ts from "../../base/encoding/byte_order.ts" with { type: "text" };
+import base_encoding_latin1_ts from "../../base/encoding/latin1.ts" with { type: "text" };
+import base_encoding_protobuf_ts from "../../base/encoding/protobuf.ts" with { type: "text" };
+import base_encoding_text_ts from "../../base/encoding/text.ts" with { type: "text" };
 import base_error_table_ts from "../../base/error_table.ts" with { type: "text" };
 import base_errors_ts from "../../base/errors.ts" with { type: "text" };
-import base_host_port_ts from "../../base/host_port.ts" with { type: "text" };
 import base_http2_byte_buffer_ts from "../../base/http2/byte_buffer.ts" with { type: "text" };
 import base_http2_headers_ts from "../../base/http2/headers.ts" with { type: "text" };
 import base_http2_message_reader_ts from "../../base/http2/message_reader.ts" with { type: "text" };
-import base_latin1_ts from "../../base/latin1.ts" with { type: "text" };
+import base_network_host_port_ts from "../../base/network/host_port.ts" with { type: "text" };
 import base_outcome_ts from "../../base/outcome.ts" with { type: "text" };
-import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
-import base_real_time_ts from "../../base/real_time.ts" with { type: "text" };
 import base_realms_ts from "../../base/realms.ts" with { type: "text" };
 import base_refused_writes_ts from "../../base/refused_writes.ts" with { type: "text" };
-import base_scheduler_ts from "../../base/scheduler.ts" with { type: "text" };
-import base_segmented_map_ts from "../../base/segmented_map.ts" with { type: "text" };
-import base_sliding_map_ts from "../../base/sliding_map.ts" with { type: "text" };
+import base_resources_buffer_pool_ts from "../../base/resources/buffer_pool.ts" with { type: "text" };
+import base_resources_scheduler_ts from "../../base/resources/scheduler.ts" with { type: "text" };
+import base_resources_step_timer_ts from "../../base/resources/step_timer.ts" with { type: "text" };
+import base_resources_work_ts from "../../base/resources/work.ts" with { type: "text" };
 import base_space_advice_ts from "../../base/space_advice.ts" with { type: "text" };
-import base_step_timer_ts from "../../base/step_timer.ts" with { type: "text" };
-import base_text_ts from "../../base/text.ts" with { type: "text" };
-import base_timer_ts from "../../base/timer.ts" with { type: "text" };
-import base_work_ts from "../../base/work.ts" with { type: "text" };
+import base_time_real_time_ts from "../../base/time/real_time.ts" with { type: "text" };
+import base_time_timer_ts from "../../base/time/timer.ts" with { type: "text" };
 import client_admin_ts from "../../client/admin.ts" with { type: "text" };
 import client_admin_browse_ts from "../../client/admin/browse.ts" with { type: "text" };
 import client_admin_change_poller_ts from "../../client/admin/change_poller.ts" with { type: "text" };
@@ -316,30 +316,30 @@ import service_console_v8_text_ts from "../../service/console/v8_text.ts" with {
 import service_console_value_ts from "../../service/console/value.ts" with { type: "text" };
 import service_console_view_ts from "../../service/console/view.ts" with { type: "text" };
 export const MODULES: Readonly<Record<string, string>> = {
-  "base/buffer_pool.ts": base_buffer_pool_ts,
-  "base/byte_order.ts": base_byte_order_ts,
   "base/client_limits.ts": base_client_limits_ts,
-  "base/deadline_heap.ts": base_deadline_heap_ts,
+  "base/collections/deadline_heap.ts": base_collections_deadline_heap_ts,
+  "base/collections/segmented_map.ts": base_collections_segmented_map_ts,
+  "base/collections/sliding_map.ts": base_collections_sliding_map_ts,
+  "base/encoding/byte_order.ts": base_encoding_byte_order_ts,
+  "base/encoding/latin1.ts": base_encoding_latin1_ts,
+  "base/encoding/protobuf.ts": base_encoding_protobuf_ts,
+  "base/encoding/text.ts": base_encoding_text_ts,
   "base/error_table.ts": base_error_table_ts,
   "base/errors.ts": base_errors_ts,
-  "base/host_port.ts": base_host_port_ts,
   "base/http2/byte_buffer.ts": base_http2_byte_buffer_ts,
   "base/http2/headers.ts": base_http2_headers_ts,
   "base/http2/message_reader.ts": base_http2_message_reader_ts,
-  "base/latin1.ts": base_latin1_ts,
+  "base/network/host_port.ts": base_network_host_port_ts,
   "base/outcome.ts": base_outcome_ts,
-  "base/protobuf.ts": base_protobuf_ts,
-  "base/real_time.ts": base_real_time_ts,
   "base/realms.ts": base_realms_ts,
   "base/refused_writes.ts": base_refused_writes_ts,
-  "base/scheduler.ts": base_scheduler_ts,
-  "base/segmented_map.ts": base_segmented_map_ts,
-  "base/sliding_map.ts": base_sliding_map_ts,
+  "base/resources/buffer_pool.ts": base_resources_buffer_pool_ts,
+  "base/resources/scheduler.ts": base_resources_scheduler_ts,
+  "base/resources/step_timer.ts": base_resources_step_timer_ts,
+  "base/resources/work.ts": base_resources_work_ts,
   "base/space_advice.ts": base_space_advice_ts,
-  "base/step_timer.ts": base_step_timer_ts,
-  "base/text.ts": base_text_ts,
-  "base/timer.ts": base_timer_ts,
-  "base/work.ts": base_work_ts,
+  "base/time/real_time.ts": base_time_real_time_ts,
+  "base/time/timer.ts": base_time_timer_ts,
   "client/admin.ts": client_admin_ts,
   "client/admin/browse.ts": client_admin_browse_ts,
   "client/admin/change_poller.ts": client_admin_change_poller_ts,

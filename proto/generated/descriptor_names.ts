@@ -4,7 +4,7 @@
  * @module
  */
 
-import * as pb from "../../base/protobuf.ts";
+import * as pb from "../../base/encoding/protobuf.ts";
 
 /** What a compiler writes: a `FileDescriptorSet`. */
 export interface FileSet {

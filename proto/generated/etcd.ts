@@ -5,7 +5,7 @@
  * @module
  */
 
-import * as pb from "../../base/protobuf.ts";
+import * as pb from "../../base/encoding/protobuf.ts";
 import * as deadline from "../formats/deadline.ts";
 
 /** Reads a range of keys at one revision. */

@@ -4,7 +4,7 @@
  * @module
  */
 
-import * as pb from "../../base/protobuf.ts";
+import * as pb from "../../base/encoding/protobuf.ts";
 
 /** A version of a key, in the bucket `key`. */
 export interface KeyValue {

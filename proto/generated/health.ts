@@ -4,7 +4,7 @@
  * @module
  */
 
-import * as pb from "../../base/protobuf.ts";
+import * as pb from "../../base/encoding/protobuf.ts";
 
 /** Returns the status of a service, or NOT_FOUND if this node doesn't have it. */
 export const HEALTH_CHECK: pb.ServerMethod<HealthCheckRequest, HealthCheckResponse, "unary"> = {

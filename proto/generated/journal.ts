@@ -4,7 +4,7 @@
  * @module
  */
 
-import * as pb from "../../base/protobuf.ts";
+import * as pb from "../../base/encoding/protobuf.ts";
 import * as imported from "./peer.ts";
 
 /** The body of a frame. */

@@ -4,7 +4,7 @@
  * @module
  */
 
-import * as pb from "../../base/protobuf.ts";
+import * as pb from "../../base/encoding/protobuf.ts";
 
 /** The type of a value. */
 export type Encoding = "unspecified" | "v8" | "u64" | "bytes" | number;

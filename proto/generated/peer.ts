@@ -4,7 +4,7 @@
  * @module
  */
 
-import * as pb from "../../base/protobuf.ts";
+import * as pb from "../../base/encoding/protobuf.ts";
 
 /**
  * Sends the dialer's messages for all groups. The replies only acknowledge them: the other node

@@ -4,7 +4,7 @@
  * @module
  */
 
-import * as pb from "../../base/protobuf.ts";
+import * as pb from "../../base/encoding/protobuf.ts";
 
 /** Returns one response for each request, in order. */
 export const SERVER_REFLECTION_SERVER_REFLECTION_INFO: pb.ServerMethod<ServerReflectionRequest, ServerReflectionResponse, "duplex"> = {

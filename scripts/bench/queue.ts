@@ -9,8 +9,8 @@
 
 import { once } from "node:events";
 import { type AddressInfo, createConnection, createServer } from "node:net";
-import { splitHostPort } from "../../base/host_port.ts";
 import { MIB } from "../../base/limits.ts";
+import { splitHostPort } from "../../base/network/host_port.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
 import { usageOf } from "../../tests/harness/memory.ts";

@@ -6,8 +6,8 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { MIB } from "../../base/limits.ts";
-import { LISTENING } from "../../base/log.ts";
-import { delay } from "../../base/timer.ts";
+import { LISTENING } from "../../base/monitoring/log.ts";
+import { delay } from "../../base/time/timer.ts";
 import { closedLoop } from "../../cli/load.ts";
 import { type Client, unchecked } from "../../mod.ts";
 import { eventually, TestCluster } from "../../tests/harness/cluster.ts";

@@ -21,7 +21,7 @@ import {
   type System,
   versionOf,
 } from "./system.ts";
-import { toBuffer } from "../../base/bytes.ts";
+import { toBuffer } from "../../base/encoding/bytes.ts";
 
 /** The timeout of WAIT. */
 const WAIT_MS_MAX = 10_000;

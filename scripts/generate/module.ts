@@ -42,7 +42,7 @@ export function moduleText(target: Target): string {
     " * @module",
     " */",
     "",
-    'import * as pb from "../../base/protobuf.ts";',
+    'import * as pb from "../../base/encoding/protobuf.ts";',
     'import * as deadline from "../formats/deadline.ts";',
     ...target.imports
       ? [`import * as imported from "./${target.imports.name}.ts";`]

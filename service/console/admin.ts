@@ -5,8 +5,8 @@
  */
 
 import type { ComponentChildren, VNode } from "preact";
-import { prefixEnd, toLatin1 } from "../../base/latin1.ts";
-import { counted, formatCount } from "../../base/text.ts";
+import { prefixEnd, toLatin1 } from "../../base/encoding/latin1.ts";
+import { counted, formatCount } from "../../base/encoding/text.ts";
 import { Admin } from "../../client/admin.ts";
 import type {
   DatabaseInfo,

@@ -5,11 +5,11 @@
  * @module
  */
 
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
 import { SingleNode } from "../../client/admin/single_node.ts";
 import type { Entry } from "../../client/calls/result.ts";
 
-/** Bytes as a string with one code unit per byte: see `base/latin1.ts`. */
+/** Bytes as a string with one code unit per byte: see `base/encoding/latin1.ts`. */
 export type Bytes = string;
 
 /** An entry as the pages keep it. */

@@ -15,8 +15,8 @@ import {
   decodeStoredValue,
   toDenoKvNumber,
 } from "../../proto/formats/denokv_value.ts";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
-import { printable, shortened } from "../../base/text.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
+import { printable, shortened } from "../../base/encoding/text.ts";
 import { parseDenoKvText } from "../../proto/formats/denokv_key_text.ts";
 import { parseEntryKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvParts } from "../../proto/formats/folder.ts";

@@ -5,8 +5,8 @@
  */
 
 import { diffArrays } from "diff/lib/diff/array.js";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
-import { decodeUtf8 } from "../../base/text.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
+import { decodeUtf8 } from "../../base/encoding/text.ts";
 
 /** How a value is edited. Decoding `text` gives exactly the bytes that it was made from. */
 export interface Editable {

@@ -7,8 +7,8 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useMemo, useState } from "preact/hooks";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
-import { counted, formatCount } from "../../base/text.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
+import { counted, formatCount } from "../../base/encoding/text.ts";
 import {
   type Diff,
   type Difference,

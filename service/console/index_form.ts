@@ -5,7 +5,7 @@
  * @module
  */
 
-import { fromLatin1 } from "../../base/latin1.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
 import {
   type FieldValue,
   type IndexDefinition,

@@ -6,9 +6,9 @@
  */
 
 import { type ComponentChildren, h } from "preact";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
+import { formatCount } from "../../base/encoding/text.ts";
 import { hasCode } from "../../base/errors.ts";
-import { fromLatin1 } from "../../base/latin1.ts";
-import { formatCount } from "../../base/text.ts";
 import type { DatabaseInfo } from "../../client/databases/databases.ts";
 import type { IndexInfo } from "../../client/indexes/indexes.ts";
 import {

@@ -8,8 +8,8 @@
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { hasCode } from "../../base/errors.ts";
-import { fromLatin1, prefixEnd, toLatin1 } from "../../base/latin1.ts";
-import { counted, formatCount } from "../../base/text.ts";
+import { fromLatin1, prefixEnd, toLatin1 } from "../../base/encoding/latin1.ts";
+import { counted, formatCount } from "../../base/encoding/text.ts";
 import { Admin, type TreeNode } from "../../client/admin.ts";
 import type { Client, Entry, ListOptions } from "../../client/client.ts";
 import type { DatabaseInfo } from "../../client/databases/databases.ts";

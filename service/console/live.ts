@@ -6,7 +6,7 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useState } from "preact/hooks";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
 import { Admin } from "../../client/admin.ts";
 import { ChangePoller } from "../../client/admin/change_poller.ts";
 import type { Change, Client } from "../../client/client.ts";

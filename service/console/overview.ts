@@ -7,8 +7,8 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useRef } from "preact/hooks";
+import { formatCount, listed } from "../../base/encoding/text.ts";
 import { hasCode } from "../../base/errors.ts";
-import { formatCount, listed } from "../../base/text.ts";
 import type {
   Activity,
   ActivityEvent,

@@ -7,7 +7,7 @@
 
 import { h, type VNode } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
-import { counted } from "../../base/text.ts";
+import { counted } from "../../base/encoding/text.ts";
 import type { IndexFilter } from "../../client/operations/index_query.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { pathOfField } from "../../proto/formats/index_field.ts";

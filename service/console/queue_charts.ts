@@ -5,7 +5,7 @@
  */
 
 import { h, type VNode } from "preact";
-import { formatCount } from "../../base/text.ts";
+import { formatCount } from "../../base/encoding/text.ts";
 import { Chart } from "./chart.ts";
 import type { ChartPoint, QueueSamples } from "./queue_samples.ts";
 import { spanText } from "./queue_text.ts";

@@ -5,8 +5,8 @@
  */
 
 import { type ComponentChildren, h, type VNode } from "preact";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
-import { formatCount, shortened } from "../../base/text.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
+import { formatCount, shortened } from "../../base/encoding/text.ts";
 import type { ListedQueue } from "../../client/admin/queue_overview.ts";
 import type { QueueMessage } from "../../client/operations/queue_message.ts";
 import { DENO_KV_QUEUE, shownQueue } from "../../proto/formats/queue_path.ts";

@@ -5,7 +5,7 @@
  */
 
 import type { ComponentChildren } from "preact";
-import { counted, formatCount } from "../../base/text.ts";
+import { counted, formatCount } from "../../base/encoding/text.ts";
 import type { ListedQueue } from "../../client/admin/queue_overview.ts";
 import type { DatabaseInfo } from "../../client/databases/databases.ts";
 import { href } from "./location.ts";

@@ -5,7 +5,7 @@
  */
 
 import type { ComponentChildren } from "preact";
-import { toLatin1 } from "../../base/latin1.ts";
+import { toLatin1 } from "../../base/encoding/latin1.ts";
 import type { ListedQueue } from "../../client/admin/queue_overview.ts";
 import type { QueueMessage } from "../../client/operations/queue_message.ts";
 import { DENO_KV_QUEUE, shownQueue } from "../../proto/formats/queue_path.ts";

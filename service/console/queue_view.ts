@@ -6,7 +6,7 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useRef } from "preact/hooks";
-import { formatCount } from "../../base/text.ts";
+import { formatCount } from "../../base/encoding/text.ts";
 import type {
   ListedQueue,
   QueueDetails,

@@ -6,7 +6,7 @@
 
 import { type ComponentChildren, h } from "preact";
 import { useState } from "preact/hooks";
-import { formatCount } from "../../base/text.ts";
+import { formatCount } from "../../base/encoding/text.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
 import type { Bytes } from "./api.ts";
 import { keyField } from "./display.ts";

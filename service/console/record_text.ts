@@ -5,8 +5,13 @@
  * @module
  */
 
-import { fromLatin1 } from "../../base/latin1.ts";
-import { counted, decodeUtf8, printable, shortened } from "../../base/text.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
+import {
+  counted,
+  decodeUtf8,
+  printable,
+  shortened,
+} from "../../base/encoding/text.ts";
 import { dateText, typedValueJson } from "../../proto/formats/index_text.ts";
 import { membersOf } from "../../proto/formats/json_text.ts";
 import {

@@ -6,7 +6,7 @@
 
 import type { ComponentChildren, VNode } from "preact";
 import { useMemo, useState } from "preact/hooks";
-import { counted } from "../../base/text.ts";
+import { counted } from "../../base/encoding/text.ts";
 import type { Entry } from "../../client/calls/result.ts";
 import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import { type Bytes, toShown } from "./api.ts";

@@ -7,9 +7,9 @@
  * @module
  */
 
+import { toLatin1 } from "../../base/encoding/latin1.ts";
 import { hasCode } from "../../base/errors.ts";
-import { toLatin1 } from "../../base/latin1.ts";
-import { delay } from "../../base/timer.ts";
+import { delay } from "../../base/time/timer.ts";
 import { Entry } from "../../client/calls/result.ts";
 
 /** The list behind a page fetches about 1 MiB at a time, so large values need no smaller pages. */

@@ -7,8 +7,8 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useMemo, useState } from "preact/hooks";
-import { toLatin1 } from "../../base/latin1.ts";
-import { counted, formatCount } from "../../base/text.ts";
+import { toLatin1 } from "../../base/encoding/latin1.ts";
+import { counted, formatCount } from "../../base/encoding/text.ts";
 import { ExportWriter } from "../../client/admin/export_format.ts";
 import { Exporter } from "../../client/admin/exporter.ts";
 import { shardStates } from "../../client/admin/revisions.ts";

@@ -8,7 +8,7 @@
 
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { counted } from "../../base/text.ts";
+import { counted } from "../../base/encoding/text.ts";
 import { History } from "../../client/history.ts";
 import { keysIn, node, type Range } from "./api.ts";
 import { hrefWith } from "./location.ts";

@@ -6,8 +6,8 @@
 
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { toLatin1 } from "../../base/latin1.ts";
-import { formatCount, listed, printable } from "../../base/text.ts";
+import { toLatin1 } from "../../base/encoding/latin1.ts";
+import { formatCount, listed, printable } from "../../base/encoding/text.ts";
 import type { BusyKey, TopOptions } from "../../client/admin.ts";
 import { node } from "./api.ts";
 import { href } from "./location.ts";

@@ -7,7 +7,7 @@
 
 import type { RefObject } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { fromLatin1 } from "../../base/latin1.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
 import { utf8BytesOf } from "./display.ts";
 import { hrefWith, type Parameters } from "./location.ts";
 import { reload } from "./view.ts";

@@ -10,7 +10,7 @@
  * @module
  */
 
-import { toLatin1 } from "../../base/latin1.ts";
+import { toLatin1 } from "../../base/encoding/latin1.ts";
 
 const DEPTH_MAX = 64;
 const LINE_CHARACTERS_MAX = 72;

@@ -6,8 +6,8 @@
 
 import { h, type VNode } from "preact";
 import { useState } from "preact/hooks";
-import { fromLatin1 } from "../../base/latin1.ts";
-import { decodeUtf8, printable } from "../../base/text.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
+import { decodeUtf8, printable } from "../../base/encoding/text.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { commandLine } from "./action.ts";
 import { type Bytes, node, type ShownEntry, toShown } from "./api.ts";

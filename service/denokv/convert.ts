@@ -8,7 +8,7 @@
 import type { CallHandle } from "../../base/call.ts";
 import type { DenoKvLimits } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { offsetText } from "../../base/text.ts";
+import { offsetText } from "../../base/encoding/text.ts";
 import {
   entryKey,
   entryPrefixLength,

@@ -44,7 +44,7 @@ import {
   toReads,
   toWatchedKeys,
 } from "./convert.ts";
-import { encode } from "../../base/protobuf.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import { toVersionstamp } from "../../proto/formats/denokv_value.ts";
 import { writeAtomicWriteOutput } from "../../proto/generated/kvconnect.ts";
 import { snapshotRead } from "./snapshot_reads.ts";
@@ -54,7 +54,7 @@ import { DEFAULT } from "../../store/catalogue.ts";
 import { hopOf } from "../server/proxy.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
 import { all } from "../../store/footprint.ts";
-import { isByteStream } from "../../base/bytes.ts";
+import { isByteStream } from "../../base/encoding/bytes.ts";
 
 /** The versions of the protocol that the server supports, the newest first. */
 const VERSIONS = [3, 2, 1];

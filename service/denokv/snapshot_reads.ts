@@ -8,9 +8,13 @@
  * @module
  */
 
-import { type Encoded, lengthOf, type Parts } from "../../base/bytes.ts";
-import { encode } from "../../base/protobuf.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import {
+  type Encoded,
+  lengthOf,
+  type Parts,
+} from "../../base/encoding/bytes.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import * as kv from "../../proto/generated/kvconnect.ts";
 import type { RangeOperation } from "../../store/range.ts";
 import type { Entry } from "../../proto/generated/kvstore.ts";

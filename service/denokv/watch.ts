@@ -8,7 +8,7 @@
  * @module
  */
 
-import { encode } from "../../base/protobuf.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import { writeWatchOutput } from "../../proto/generated/kvconnect.ts";
 import { type DataCall, fromEntry } from "./convert.ts";
 import type { BodySource } from "../server/http_routes.ts";

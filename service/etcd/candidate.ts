@@ -10,9 +10,9 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
+import { compareBytes } from "../../base/encoding/byte_order.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { hasCode } from "../../base/errors.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import type { DeleteOperation } from "../../store/command.ts";

@@ -8,7 +8,7 @@
  * @module
  */
 
-import { isAddress, isSameAddress } from "../../base/address.ts";
+import { isAddress, isSameAddress } from "../../base/network/address.ts";
 import { hasCode } from "../../base/errors.ts";
 import type { CLUSTER_METHODS, Member } from "../../proto/generated/etcd.ts";
 import type { EtcdContext, EtcdHandlers } from "./handler.ts";

@@ -6,7 +6,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
 import type { DeleteOperation, TransactRequest } from "../../store/command.ts";
 import type {

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { type Encoded, isByteStream } from "../../base/bytes.ts";
+import { type Encoded, isByteStream } from "../../base/encoding/bytes.ts";
 import type { KV_METHODS, RangeRequest } from "../../proto/generated/etcd.ts";
 import type { DeleteOperation, TransactRequest } from "../../store/command.ts";
 import type { CallOptions } from "../admission.ts";

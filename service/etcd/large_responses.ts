@@ -6,7 +6,7 @@
  * @module
  */
 
-import { sendOnlyOnce } from "../../base/buffer_pool.ts";
+import { sendOnlyOnce } from "../../base/resources/buffer_pool.ts";
 import {
   joinBytes,
   type LazyBytes,
@@ -14,11 +14,11 @@ import {
   type Parts,
   type Pieces,
   piecesOf,
-} from "../../base/bytes.ts";
-import { encode, varintBytes, Writer } from "../../base/protobuf.ts";
+} from "../../base/encoding/bytes.ts";
+import { encode, varintBytes, Writer } from "../../base/encoding/protobuf.ts";
 import { AssertionError } from "../../base/errors.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { KEYS_PER_STEP } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { KEYS_PER_STEP } from "../../base/resources/work.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
 import type { WatchEvent } from "../../store.ts";
 import type { KeyVersion, RangeQuery } from "../../store/range.ts";

@@ -4,11 +4,11 @@
  * @module
  */
 
-import { lengthOf, type Pieces } from "../../base/bytes.ts";
+import { lengthOf, type Pieces } from "../../base/encoding/bytes.ts";
 import { detached } from "../../base/call.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { encode } from "../../base/protobuf.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";

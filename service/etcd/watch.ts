@@ -27,7 +27,7 @@ import { EtcdError, etcdStatus } from "./errors.ts";
 import { EMPTY_WATCH_RESPONSE } from "./large_responses.ts";
 import { toRange } from "./convert.ts";
 import { interrupted, type Receiver, WatchWriter } from "./watch_writer.ts";
-import { lruMap } from "../../base/lru.ts";
+import { lruMap } from "../../base/collections/lru.ts";
 
 type WatchCall = DuplexStream<etcd.WatchRequest, etcd.WatchResponse>;
 /** Chosen by the client or the node: a number if it is a safe integer, otherwise a bigint. */

@@ -16,7 +16,7 @@
  * @module
  */
 
-import { lengthOf } from "../../base/bytes.ts";
+import { lengthOf } from "../../base/encoding/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
 import type { WatchEvent } from "../../store.ts";

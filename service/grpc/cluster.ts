@@ -14,7 +14,7 @@ import { DkvError } from "../../base/errors.ts";
 import { isName, LIMITS } from "../../base/limits.ts";
 import { printableKey } from "../../store/validate.ts";
 import type { CallOptions } from "../admission.ts";
-import { encode, NO_BYTES, Reader } from "../../base/protobuf.ts";
+import { encode, NO_BYTES, Reader } from "../../base/encoding/protobuf.ts";
 import {
   type BackupRequest,
   decodeBackupResponse,

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { Reader } from "../../base/protobuf.ts";
+import { Reader } from "../../base/encoding/protobuf.ts";
 import {
   type File,
   type Message,

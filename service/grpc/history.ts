@@ -17,8 +17,8 @@ import { withoutPort } from "../../base/call.ts";
 import { commandBytesMaxOf } from "../../base/config.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/resources/work.ts";
 import { findMoment } from "../../cluster/backup/moment.ts";
 import { startOfHistory } from "../../cluster/group/compaction.ts";
 import {

@@ -4,10 +4,10 @@
  * @module
  */
 
-import { sendOnlyOnce } from "../../base/buffer_pool.ts";
+import { sendOnlyOnce } from "../../base/resources/buffer_pool.ts";
 import { detached } from "../../base/call.ts";
 import { DkvError } from "../../base/errors.ts";
-import { encode, Reader, Writer } from "../../base/protobuf.ts";
+import { encode, Reader, Writer } from "../../base/encoding/protobuf.ts";
 import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import { readRestoreStep } from "../../proto/generated/entry.ts";
 import {

@@ -8,7 +8,7 @@
 
 import { detached } from "../../base/call.ts";
 import { DkvError } from "../../base/errors.ts";
-import { after, clearTimeout } from "../../base/timer.ts";
+import { after, clearTimeout } from "../../base/time/timer.ts";
 import {
   candidateKey,
   lockPrefix,

@@ -14,9 +14,9 @@
  * @module
  */
 
-import { giveBack } from "../../base/buffer_pool.ts";
+import { giveBack } from "../../base/resources/buffer_pool.ts";
 import { type CallHandle, detached } from "../../base/call.ts";
-import type { NodeResources } from "../../base/resources.ts";
+import type { NodeResources } from "../../base/resources/resources.ts";
 import { refusalOfDatabaseId } from "../database_id.ts";
 import {
   DATABASE_ID_HEADER,

@@ -6,9 +6,9 @@
  * @module
  */
 
+import { Reader } from "../../base/encoding/protobuf.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { Reader } from "../../base/protobuf.ts";
 import {
   type PipelineOperation,
   type PipelineRequest,

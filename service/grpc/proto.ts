@@ -8,8 +8,8 @@
 import type * as grpc from "@grpc/grpc-js";
 import type protobuf from "protobufjs";
 import type { Settings } from "../../base/config.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import { DkvError } from "../../base/errors.ts";
-import { encode } from "../../base/protobuf.ts";
 import { type EncodedResponse, InvalidRequest } from "../server/call.ts";
 import type { Served } from "../server/handler.ts";
 import { protobufjs } from "../server/protobufjs.ts";

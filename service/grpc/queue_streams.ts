@@ -8,7 +8,7 @@
 
 import { randomInt } from "node:crypto";
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import type { MessageWaiter } from "../../cluster/group/message_waiters.ts";
 import type { Views } from "../../cluster/group/views.ts";
 import type * as api from "../../proto/generated/kvstore.ts";

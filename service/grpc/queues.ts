@@ -7,7 +7,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import type { Views } from "../../cluster/group/views.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";

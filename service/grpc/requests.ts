@@ -10,7 +10,7 @@ import { Buffer } from "node:buffer";
 import { createHmac } from "node:crypto";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { parseWriteId, WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";

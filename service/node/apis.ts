@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { LogFields } from "../../base/log.ts";
+import type { LogFields } from "../../base/monitoring/log.ts";
 import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
 import { statusOf } from "../../cluster/status.ts";
 import type { ProxyTarget } from "../database_router.ts";

@@ -6,7 +6,7 @@
  */
 
 import { AssertionError, hasCode } from "../../base/errors.ts";
-import type { Logger } from "../../base/log.ts";
+import type { Logger } from "../../base/monitoring/log.ts";
 import { Activity } from "../../cluster/activity.ts";
 import { NodeMetrics } from "../../cluster/metrics.ts";
 import { Audit } from "../audit.ts";

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { isLoopback } from "../../base/address.ts";
+import { isLoopback } from "../../base/network/address.ts";
 import {
   type Address,
   type Config,
@@ -15,9 +15,9 @@ import {
   nodeOf,
 } from "../../base/config.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { memoryLimitOf } from "../../base/memory.ts";
-import type { MetricsText } from "../../base/metrics.ts";
-import { NodeResources } from "../../base/resources.ts";
+import { memoryLimitOf } from "../../base/resources/memory.ts";
+import type { MetricsText } from "../../base/monitoring/metrics.ts";
+import { NodeResources } from "../../base/resources/resources.ts";
 import type { CertificatePaths } from "../../base/tls/certificate_files.ts";
 import { NodeCertificate } from "../../base/tls/node_certificate.ts";
 import { readerOf } from "../../cluster/database_metrics.ts";

@@ -10,7 +10,7 @@ import {
   type MetricsText,
   REQUEST_BOUNDS_S,
   type Series,
-} from "../../base/metrics.ts";
+} from "../../base/monitoring/metrics.ts";
 
 /** The names of gRPC's status codes, by their numbers. */
 const CODES = [

@@ -7,7 +7,7 @@
 
 import { Buffer } from "node:buffer";
 import { gzipSync } from "node:zlib";
-import { joinBytes } from "../../base/bytes.ts";
+import { joinBytes } from "../../base/encoding/bytes.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
 import { prefixOf } from "../../base/http2/message_reader.ts";
 import { type CallPlace, statusIn } from "./call.ts";

@@ -17,9 +17,9 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import type { Cancel } from "../../base/clock.ts";
-import type { Budget } from "../../base/budget.ts";
-import { type Encoded, mapErrors } from "../../base/bytes.ts";
+import type { Cancel } from "../../base/time/clock.ts";
+import type { Budget } from "../../base/resources/budget.ts";
+import { type Encoded, mapErrors } from "../../base/encoding/bytes.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import { refusalOfDatabaseId } from "../database_id.ts";
 import {
@@ -39,7 +39,7 @@ import type {
 } from "../../proto/generated/kvstore.ts";
 import { AssertionError, DkvError, hasCode } from "../../base/errors.ts";
 import type { CallOptions } from "../admission.ts";
-import type { MethodKind, ServerMethod } from "../../base/protobuf.ts";
+import type { MethodKind, ServerMethod } from "../../base/encoding/protobuf.ts";
 import { parseShardName } from "../../proto/formats/shard_layout.ts";
 import { type Caller, withKnownShards } from "../../store/caller.ts";
 import type { KeyValueService } from "../key_value_service.ts";

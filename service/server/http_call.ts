@@ -5,9 +5,9 @@
  * @module
  */
 
-import { lengthOf } from "../../base/bytes.ts";
-import type { Cancel } from "../../base/clock.ts";
-import type { OutputBudgets } from "../../base/resources.ts";
+import { lengthOf } from "../../base/encoding/bytes.ts";
+import type { Cancel } from "../../base/time/clock.ts";
+import type { OutputBudgets } from "../../base/resources/resources.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import type { DkvError } from "../../base/errors.ts";
 import { headerOf } from "../../base/http2/headers.ts";

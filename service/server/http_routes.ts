@@ -6,15 +6,15 @@
  */
 
 import type protobuf from "protobufjs";
-import type { ByteStream, Pieces } from "../../base/bytes.ts";
-import { isIpAddress, normalHost } from "../../base/address.ts";
+import type { ByteStream, Pieces } from "../../base/encoding/bytes.ts";
+import { isIpAddress, normalHost } from "../../base/network/address.ts";
 import type { ErrorCode } from "../../base/errors.ts";
-import { parseHostPort } from "../../base/host_port.ts";
+import { parseHostPort } from "../../base/network/host_port.ts";
 import {
   Histogram,
   type MetricsText,
   REQUEST_BOUNDS_S,
-} from "../../base/metrics.ts";
+} from "../../base/monitoring/metrics.ts";
 import type { CallHandle } from "../../base/call.ts";
 import type { Credentials } from "../authentication.ts";
 

@@ -8,9 +8,9 @@
  * @module
  */
 
-import type { Cancel } from "../../base/clock.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Scheduler, Urgency } from "../../base/scheduler.ts";
+import type { Scheduler, Urgency } from "../../base/resources/scheduler.ts";
+import type { Cancel } from "../../base/time/clock.ts";
 import { ByteQueue } from "./request_input.ts";
 
 /**

@@ -13,7 +13,7 @@ import {
   type Server as TlsServer,
   type TLSSocket,
 } from "node:tls";
-import { isIpAddress } from "../../base/address.ts";
+import { isIpAddress } from "../../base/network/address.ts";
 import type { Address } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";

@@ -5,8 +5,8 @@
  * @module
  */
 
-import type { Readiness } from "../../base/readiness.ts";
-import { MetricsText } from "../../base/metrics.ts";
+import type { Readiness } from "../../base/monitoring/readiness.ts";
+import { MetricsText } from "../../base/monitoring/metrics.ts";
 import { type Config, hostNamesOf } from "../../base/config.ts";
 import {
   type HttpResponse,

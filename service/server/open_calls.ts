@@ -8,8 +8,8 @@
  * @module
  */
 
-import type { Budget } from "../../base/budget.ts";
 import { LIMITS } from "../../base/limits.ts";
+import type { Budget } from "../../base/resources/budget.ts";
 import type { StreamOwner } from "./call.ts";
 
 /** The memory that a slot covers: enough for an idle call with ordinary headers. */

@@ -11,7 +11,7 @@
 
 import { Buffer } from "node:buffer";
 import type protobuf from "protobufjs";
-import { joinBytes, toBuffer } from "../../base/bytes.ts";
+import { joinBytes, toBuffer } from "../../base/encoding/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import { protobufjs } from "./protobufjs.ts";
 

@@ -5,7 +5,10 @@
  * @module
  */
 
-import { isBorrowed, POOLED_BYTES_MIN } from "../../base/buffer_pool.ts";
+import {
+  isBorrowed,
+  POOLED_BYTES_MIN,
+} from "../../base/resources/buffer_pool.ts";
 import { gunzipSync, inflateSync } from "node:zlib";
 import { DkvError } from "../../base/errors.ts";
 import { ByteBuffer } from "../../base/http2/byte_buffer.ts";

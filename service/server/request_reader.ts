@@ -4,8 +4,8 @@
  * @module
  */
 
+import { Reader, type ReaderLimits } from "../../base/encoding/protobuf.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { Reader, type ReaderLimits } from "../../base/protobuf.ts";
 
 const REQUEST_LIMITS: ReaderLimits = {
   fieldsMax: LIMITS.requestFieldsMax,

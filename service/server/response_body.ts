@@ -6,7 +6,7 @@
  * @module
  */
 
-import { joinBytes } from "../../base/bytes.ts";
+import { joinBytes } from "../../base/encoding/bytes.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
 import { type CallPlace, statusIn } from "./call.ts";
 import { headOf } from "./http_call.ts";

@@ -6,18 +6,18 @@
  * @module
  */
 
-import { dropIdleSpares } from "../../base/buffer_pool.ts";
+import { dropIdleSpares } from "../../base/resources/buffer_pool.ts";
 import type * as grpc from "@grpc/grpc-js";
 import type { Socket } from "node:net";
 import { clearImmediate, setImmediate } from "node:timers";
 import type { Address } from "../../base/config.ts";
-import { NodeResources } from "../../base/resources.ts";
+import { NodeResources } from "../../base/resources/resources.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type {
   Histogram,
   LimitUsages,
   MetricsText,
-} from "../../base/metrics.ts";
+} from "../../base/monitoring/metrics.ts";
 import { CallStatistics } from "./call_statistics.ts";
 import type { HttpRoutes } from "./http_routes.ts";
 import { FileDescriptors } from "./file_descriptors.ts";

@@ -10,9 +10,9 @@
  * @module
  */
 
-import type { Pieces } from "../../base/bytes.ts";
-import type { Cancel } from "../../base/clock.ts";
+import type { Pieces } from "../../base/encoding/bytes.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
+import type { Cancel } from "../../base/time/clock.ts";
 import type { CallPlace, CallStream, Responder } from "./call.ts";
 
 /** A writer gets at most this many bytes in one step. */

@@ -8,7 +8,10 @@
  * @module
  */
 
-import type { NodeResources, OutputBudgets } from "../../base/resources.ts";
+import type {
+  NodeResources,
+  OutputBudgets,
+} from "../../base/resources/resources.ts";
 
 /** For how many ticks a client may leave its responses unread while others wait for the memory. */
 const STALLED_TICKS_MAX = 2;

@@ -13,7 +13,7 @@ import { TLSSocket } from "node:tls";
 import { uint32 } from "../../base/http2/byte_buffer.ts";
 import { PREFIX_BYTES } from "../../base/http2/message_reader.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { NodeResources } from "../../base/resources.ts";
+import type { NodeResources } from "../../base/resources/resources.ts";
 import type { CallStream, StreamOwner } from "./call.ts";
 import { StreamUploads } from "./stream_uploads.ts";
 import { Uploads } from "./uploads.ts";

@@ -11,9 +11,9 @@
  * @module
  */
 
-import type { Budget } from "../../base/budget.ts";
-import type { Cancel } from "../../base/clock.ts";
 import { LIMITS } from "../../base/limits.ts";
+import type { Budget } from "../../base/resources/budget.ts";
+import type { Cancel } from "../../base/time/clock.ts";
 
 /**
  * How long a request keeps its reservation of memory, in ticks of about a second. A slower request

@@ -11,8 +11,8 @@
 import { connect, type Socket } from "node:net";
 import { setImmediate } from "node:timers";
 import { connect as connectTls } from "node:tls";
-import type { Budget } from "../../base/budget.ts";
-import { splitHostPort } from "../../base/host_port.ts";
+import type { Budget } from "../../base/resources/budget.ts";
+import { splitHostPort } from "../../base/network/host_port.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { Http2Connection } from "../../base/http2/connection.ts";
 import { CANCEL } from "../../base/http2/frame.ts";

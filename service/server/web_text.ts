@@ -10,9 +10,9 @@
  */
 
 import { Buffer } from "node:buffer";
-import { joinBytes } from "../../base/bytes.ts";
+import { joinBytes } from "../../base/encoding/bytes.ts";
+import { toLatin1 } from "../../base/encoding/latin1.ts";
 import { DkvError } from "../../base/errors.ts";
-import { toLatin1 } from "../../base/latin1.ts";
 
 /** Base64 encodes up to three bytes as a group of this many characters. */
 const GROUP_CHARACTERS = 4;

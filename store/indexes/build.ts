@@ -8,8 +8,8 @@
  */
 
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { type Meter, WORK, workToRead } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { type Meter, WORK, workToRead } from "../../base/resources/work.ts";
 import {
   isUnindexable,
   type Tuple,

@@ -6,7 +6,7 @@
  * @module
  */
 
-import { encode } from "../../base/protobuf.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { declarationOf, isDeclaration } from "../../proto/formats/tenant.ts";
 import {

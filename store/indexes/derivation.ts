@@ -10,8 +10,8 @@
  */
 
 import { LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { WORK, workToRead } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { WORK, workToRead } from "../../base/resources/work.ts";
 import { isUnindexable } from "../../proto/formats/index_entry.ts";
 import type { Digest } from "../digest.ts";
 import type { Mvcc } from "../mvcc.ts";

@@ -5,10 +5,10 @@
  * @module
  */
 
-import { textOfKey } from "../../base/latin1.ts";
+import { textOfKey } from "../../base/encoding/latin1.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import type { Meter } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import type { Meter } from "../../base/resources/work.ts";
 import {
   hasNull,
   isUnindexable,

@@ -10,16 +10,16 @@
  * @module
  */
 
+import { encode, NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { encode, NO_BYTES } from "../../base/protobuf.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import {
   KEYS_PER_STEP,
   type Meter,
   stepsOf,
   WORK,
   workToRead,
-} from "../../base/work.ts";
+} from "../../base/resources/work.ts";
 import { isUnindexable, type Tuple } from "../../proto/formats/index_entry.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import { type Index, writeIndex } from "../../proto/generated/kvstore.ts";

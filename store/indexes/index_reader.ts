@@ -7,7 +7,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import { isSameIndex } from "../../proto/formats/index_definition.ts";
 import { fieldText } from "../../proto/formats/index_field.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";

@@ -5,9 +5,9 @@
  * @module
  */
 
-import { NO_BYTES } from "../../base/protobuf.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { workToWrite } from "../../base/work.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { workToWrite } from "../../base/resources/work.ts";
 import type { Digest } from "../digest.ts";
 import { hasRow } from "../lsm/version.ts";
 import type { Mvcc } from "../mvcc.ts";

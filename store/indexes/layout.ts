@@ -23,7 +23,7 @@
  * @module
  */
 
-import { prefixEnd } from "../../base/latin1.ts";
+import { prefixEnd } from "../../base/encoding/latin1.ts";
 import {
   BOOKKEEPING_HEAD_BYTES,
   bookkeepingKey,

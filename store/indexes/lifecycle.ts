@@ -21,8 +21,8 @@
  */
 
 import { KIB, LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { WORK } from "../../base/resources/work.ts";
 import { isDeclaration, shownPath } from "../../proto/formats/tenant.ts";
 import type {
   AdvanceIndexes,

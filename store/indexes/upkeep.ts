@@ -12,8 +12,8 @@
  * @module
  */
 
-import type { Steps } from "../../base/scheduler.ts";
-import { type Meter, WORK, workToRead } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { type Meter, WORK, workToRead } from "../../base/resources/work.ts";
 import {
   isUnindexable,
   type Tuple,

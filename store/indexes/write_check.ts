@@ -8,8 +8,8 @@
  * @module
  */
 
-import type { Steps } from "../../base/scheduler.ts";
-import { WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { WORK } from "../../base/resources/work.ts";
 import { isUnindexable, type Tuple } from "../../proto/formats/index_entry.ts";
 import { type CommandBudget, POSTPONED } from "../command_budget.ts";
 import type { ExpiredKeys } from "../expired_keys.ts";

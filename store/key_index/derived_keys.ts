@@ -15,7 +15,7 @@
  * @module
  */
 
-import { prefixEnd } from "../../base/latin1.ts";
+import { prefixEnd } from "../../base/encoding/latin1.ts";
 import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import type { KeySpan } from "../lsm/layer.ts";
 import type { Tree } from "../lsm/tree.ts";

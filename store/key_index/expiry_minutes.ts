@@ -9,8 +9,8 @@
  * @module
  */
 
-import { prefixEnd } from "../../base/latin1.ts";
-import { WORK, workToCount } from "../../base/work.ts";
+import { prefixEnd } from "../../base/encoding/latin1.ts";
+import { WORK, workToCount } from "../../base/resources/work.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
 import { slotsOf } from "../key_slots.ts";
 import type { KeySpan } from "../lsm/layer.ts";

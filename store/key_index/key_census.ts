@@ -6,7 +6,7 @@
  * @module
  */
 
-import type { StepTimer } from "../../base/step_timer.ts";
+import type { StepTimer } from "../../base/resources/step_timer.ts";
 import type { IndexCounts, Range } from "../../proto/generated/kvstore.ts";
 import { logicalBytesOf } from "../lsm/version.ts";
 import { type Key, NO_END } from "../range.ts";

@@ -12,9 +12,9 @@
  */
 
 import { assert } from "../../base/errors.ts";
-import type { Mutable } from "../../base/protobuf.ts";
-import { allSteps, type Steps } from "../../base/scheduler.ts";
-import type { StepTimer } from "../../base/step_timer.ts";
+import type { Mutable } from "../../base/encoding/protobuf.ts";
+import { allSteps, type Steps } from "../../base/resources/scheduler.ts";
+import type { StepTimer } from "../../base/resources/step_timer.ts";
 import {
   bookkeepingKey,
   isBookkeeping,

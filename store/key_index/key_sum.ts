@@ -17,7 +17,7 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import type { KeySpan } from "../lsm/layer.ts";
 import { changedAfter, PRESENT, type TreeReader } from "../lsm/tree_reader.ts";
 import { bareVersion, hashOfVersion, logicalBytesOf } from "../lsm/version.ts";

@@ -10,7 +10,7 @@
  */
 
 import { assert } from "../../base/errors.ts";
-import { type Meter, stepsOf } from "../../base/work.ts";
+import { type Meter, stepsOf } from "../../base/resources/work.ts";
 import type { PageFile } from "../lsm/page_file.ts";
 import { type LogState, PageLog } from "../lsm/page_log.ts";
 import { BLOCK_MEMORY_BYTES, PositionWindow } from "./position_window.ts";

@@ -1,12 +1,12 @@
 /**
- * Writes and reads the numbers and keys inside pages. Unlike the classes of `base/protobuf.ts`,
- * these have no tags and no checks, and begin without a buffer: pages come from this replica's own
- * disk with a checksum, and a node may have thousands of writers.
+ * Writes and reads the numbers and keys inside pages. Unlike the classes of
+ * `base/encoding/protobuf.ts`, these have no tags and no checks, and begin without a buffer: pages
+ * come from this replica's own disk with a checksum, and a node may have thousands of writers.
  *
  * @module
  */
 
-import { toBuffer } from "../../base/bytes.ts";
+import { toBuffer } from "../../base/encoding/bytes.ts";
 import type { Key } from "../range.ts";
 
 /**

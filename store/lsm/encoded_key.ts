@@ -5,7 +5,7 @@
  * @module
  */
 
-import { toBuffer } from "../../base/bytes.ts";
+import { toBuffer } from "../../base/encoding/bytes.ts";
 import type { Key } from "../range.ts";
 import { NATIVE_BYTES_MIN } from "./buffers.ts";
 

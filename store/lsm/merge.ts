@@ -21,7 +21,7 @@
 
 import { assert } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import { type Key, NO_END } from "../range.ts";
 import type { PrefixExtractor } from "./bloom_filter.ts";
 import type { Memtable } from "./memtable.ts";

@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { StepTimer } from "../../base/step_timer.ts";
+import type { StepTimer } from "../../base/resources/step_timer.ts";
 import type { MemoryShare, TreeSizes } from "./memory.ts";
 
 /** The pages on disk. Writes belong to the open transaction, like all rows (`../rows.ts`). */

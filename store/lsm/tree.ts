@@ -16,8 +16,8 @@
  */
 
 import { assert } from "../../base/errors.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/resources/work.ts";
 import { type Key, type KeyVersion, NO_END } from "../range.ts";
 import { encoded } from "./encoded_key.ts";
 import type { TreeFigures } from "./memory.ts";

@@ -16,8 +16,8 @@
  */
 
 import { KIB, LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { WORK } from "../../base/resources/work.ts";
 import {
   leaseOfDeadline,
   type LeaseOrDeadline,
@@ -34,7 +34,7 @@ import {
   toVersionstamp,
 } from "../../proto/formats/denokv_value.ts";
 import { DkvError } from "../../base/errors.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import type { AtomicWrite, Mutation } from "../../proto/generated/entry.ts";
 import { AWAITS_EXPIRY } from "../command_budget.ts";
 import { reserveDelete } from "../delete_cost.ts";

@@ -4,11 +4,11 @@
  * @module
  */
 
-import { utf8Bytes } from "../../base/bytes.ts";
+import { utf8Bytes } from "../../base/encoding/bytes.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { hasVersion14 } from "../../base/version.ts";
-import { WORK } from "../../base/work.ts";
+import { WORK } from "../../base/resources/work.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { rulesOf } from "../../proto/formats/index_entry.ts";
 import { isDescending, pathOfField } from "../../proto/formats/index_field.ts";

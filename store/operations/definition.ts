@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import type { Compare, QueryRequest } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
 import type { Footprint, ReturnedEntries } from "../footprint.ts";

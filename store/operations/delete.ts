@@ -6,7 +6,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import type { DeleteRequest } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
 import { withPrevious } from "../footprint.ts";

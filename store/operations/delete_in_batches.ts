@@ -8,8 +8,8 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { WORK } from "../../base/resources/work.ts";
 import type { DeleteOperation } from "../command.ts";
 import { SENT_BACK } from "../command_budget.ts";
 import { type Batch, type BatchOptions, deleteBatch } from "../delete_batch.ts";

@@ -8,7 +8,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import type { EraseTenantRequest } from "../../proto/generated/kvstore.ts";

@@ -24,8 +24,8 @@
  * @module
  */
 import { DkvError } from "../../base/errors.ts";
-import { fromLatin1 } from "../../base/latin1.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import {
   deadlineOf,
   isDeadline,

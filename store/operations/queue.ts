@@ -6,11 +6,11 @@
  * @module
  */
 
-import { checkTimeZone, everOccurs } from "../../base/cron.ts";
+import { checkTimeZone, everOccurs } from "../../base/time/cron.ts";
 import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { TimeZones } from "../../base/time_zone.ts";
-import { WORK, workToRead, workToWrite } from "../../base/work.ts";
+import type { TimeZones } from "../../base/time/time_zone.ts";
+import { WORK, workToRead, workToWrite } from "../../base/resources/work.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import {
   denoKvDatabaseOf,

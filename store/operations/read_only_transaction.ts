@@ -6,13 +6,13 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import {
   KEYS_PER_STEP,
   type Meter,
   stepsOf,
   workToCount,
-} from "../../base/work.ts";
+} from "../../base/resources/work.ts";
 import type {
   Compare,
   Entry,

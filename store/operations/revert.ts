@@ -5,8 +5,8 @@
  * @module
  */
 
-import type { Steps } from "../../base/scheduler.ts";
-import { WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { WORK } from "../../base/resources/work.ts";
 import type { Revert } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { isSteps } from "../maybe_steps.ts";

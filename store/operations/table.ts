@@ -8,7 +8,7 @@
 import { SETTINGS } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import type { Command } from "../../proto/generated/entry.ts";
 import type { Request } from "../command.ts";
 import type { Operation } from "../../proto/generated/kvstore.ts";

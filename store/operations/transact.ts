@@ -8,8 +8,8 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { WORK } from "../../base/resources/work.ts";
 import type {
   Operation,
   TransactRequest,

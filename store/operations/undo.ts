@@ -14,8 +14,8 @@
  * @module
  */
 
-import type { Steps } from "../../base/scheduler.ts";
-import { workToRead } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { workToRead } from "../../base/resources/work.ts";
 import { DkvError } from "../../base/errors.ts";
 import {
   deadlineOf,

@@ -10,8 +10,8 @@
  * @module
  */
 
-import type { Steps } from "../../base/scheduler.ts";
-import { WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { WORK } from "../../base/resources/work.ts";
 import type { ListenerCapacity } from "../../proto/generated/entry.ts";
 import type { Capacity } from "../../proto/generated/kvstore.ts";
 import type { StepBudget } from "../step_budget.ts";

@@ -6,7 +6,7 @@
  */
 
 import { MIB } from "../../base/limits.ts";
-import { WORK } from "../../base/work.ts";
+import { WORK } from "../../base/resources/work.ts";
 import type {
   ChangeMessagesRequest,
   QueueChangeResponse,

@@ -8,7 +8,7 @@
  * @module
  */
 
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
 
 const DIGITS = "0123456789abcdefghijklmnopqrstuvwxyz";
 const RADIX = DIGITS.length;

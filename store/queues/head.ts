@@ -6,7 +6,7 @@
  */
 
 import sortedBtree from "sorted-btree";
-import { type Mutable, NO_BYTES } from "../../base/protobuf.ts";
+import { type Mutable, NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { hasVersion14 } from "../../base/version.ts";
 import {
   type MessageHead,

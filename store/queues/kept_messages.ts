@@ -16,10 +16,10 @@
  * @module
  */
 
+import { encode, NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { encode, NO_BYTES } from "../../base/protobuf.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { WORK } from "../../base/resources/work.ts";
 import { writeMessageNote } from "../../proto/generated/entry.ts";
 import type { StepBudget } from "../step_budget.ts";
 import { keptBytesOf } from "./head.ts";

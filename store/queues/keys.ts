@@ -18,9 +18,9 @@
  * @module
  */
 
-import { type Key, prefixEnd } from "../../base/latin1.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
-import { WORK } from "../../base/work.ts";
+import { type Key, prefixEnd } from "../../base/encoding/latin1.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
+import { WORK } from "../../base/resources/work.ts";
 import {
   bookkeepingKey,
   pathOf,

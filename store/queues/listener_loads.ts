@@ -8,7 +8,7 @@
  * @module
  */
 
-import type { Mutable } from "../../base/protobuf.ts";
+import type { Mutable } from "../../base/encoding/protobuf.ts";
 import type { ListenerCapacity } from "../../proto/generated/entry.ts";
 import type { Capacity } from "../../proto/generated/kvstore.ts";
 import type { Key } from "../range.ts";

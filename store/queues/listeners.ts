@@ -9,9 +9,9 @@
  * @module
  */
 
-import { encode } from "../../base/protobuf.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { WORK } from "../../base/work.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { WORK } from "../../base/resources/work.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
 import {
   type Listen,

@@ -25,7 +25,7 @@ import {
   SharedResultPools,
 } from "./result_pools.ts";
 import { TenantLines } from "./tenant_lines.ts";
-import { SegmentedMap } from "../../base/segmented_map.ts";
+import { SegmentedMap } from "../../base/collections/segmented_map.ts";
 
 /** About how much memory the index of a queue takes, besides its messages and its name. */
 const QUEUE_OVERHEAD_BYTES = 2700;

@@ -13,8 +13,12 @@
  */
 
 import { assert } from "../../base/errors.ts";
-import { encode, type Mutable, NO_BYTES } from "../../base/protobuf.ts";
-import { WORK, workToRead, workToWrite } from "../../base/work.ts";
+import {
+  encode,
+  type Mutable,
+  NO_BYTES,
+} from "../../base/encoding/protobuf.ts";
+import { WORK, workToRead, workToWrite } from "../../base/resources/work.ts";
 import {
   type MessageBody,
   type MessageNote,

@@ -19,7 +19,7 @@
  * @module
  */
 
-import { encode } from "../../base/protobuf.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import { encodeStoredValue } from "../../proto/formats/denokv_value.ts";
 import { denoKvDatabaseOf } from "../../proto/formats/queue_path.ts";

@@ -6,9 +6,9 @@
  * @module
  */
 
+import { SegmentedMap } from "../../base/collections/segmented_map.ts";
+import { type Mutable, NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { assert } from "../../base/errors.ts";
-import { type Mutable, NO_BYTES } from "../../base/protobuf.ts";
-import { SegmentedMap } from "../../base/segmented_map.ts";
 import { hasVersion14 } from "../../base/version.ts";
 import { declarationOf } from "../../proto/formats/tenant.ts";
 import {

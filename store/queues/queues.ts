@@ -11,8 +11,8 @@
  */
 
 import { MIB } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { WORK } from "../../base/resources/work.ts";
 import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";
 import type {
   ChangeMessagesRequest,

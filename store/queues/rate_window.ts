@@ -8,7 +8,7 @@
  * @module
  */
 
-import type { Mutable } from "../../base/protobuf.ts";
+import type { Mutable } from "../../base/encoding/protobuf.ts";
 import type { QueueState } from "../../proto/generated/entry.ts";
 import type { RateLimit } from "../../proto/generated/kvstore.ts";
 import { CLOCK_ERROR_MS_MAX } from "../eras.ts";

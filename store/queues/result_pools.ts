@@ -5,9 +5,9 @@
  * @module
  */
 
+import { SegmentedMap } from "../../base/collections/segmented_map.ts";
+import type { Mutable } from "../../base/encoding/protobuf.ts";
 import { KIB, LIMITS } from "../../base/limits.ts";
-import type { Mutable } from "../../base/protobuf.ts";
-import { SegmentedMap } from "../../base/segmented_map.ts";
 import type { Key } from "../range.ts";
 import {
   type Head,

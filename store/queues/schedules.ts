@@ -14,10 +14,10 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
-import type { CronTiming } from "../../base/cron.ts";
+import { compareBytes } from "../../base/encoding/byte_order.ts";
+import type { CronTiming } from "../../base/time/cron.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { encode } from "../../base/protobuf.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import { deadlineOf, leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import {
   type PlannedOccurrence,

@@ -8,8 +8,8 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
-import { encode, NO_BYTES } from "../../base/protobuf.ts";
+import { compareBytes } from "../../base/encoding/byte_order.ts";
+import { encode, NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { declarationOf } from "../../proto/formats/tenant.ts";
 import {
   type ConfigureQueueRequest,

@@ -11,7 +11,7 @@
 import type { Key } from "../range.ts";
 import { type Head, newSortedSet, type SortedSet } from "./head.ts";
 import type { QueueIndex } from "./queue_index.ts";
-import { SegmentedMap } from "../../base/segmented_map.ts";
+import { SegmentedMap } from "../../base/collections/segmented_map.ts";
 
 /** A copy of the fields by which a queue was sorted in. No two queues have the same turn. */
 interface Place {

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { MESSAGE_OVERHEAD_BYTES } from "./keys.ts";
 import type { Head, MessageIndex } from "./message_index.ts";

@@ -24,8 +24,8 @@ import type {
   LockQueue,
   Range,
 } from "../../proto/generated/kvstore.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { KEYS_PER_STEP, stepsOf } from "../../base/resources/work.ts";
 import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import { folderOf, folderRange } from "../../proto/formats/folder.ts";
 import type { ScanPart } from "../mvcc.ts";

@@ -8,8 +8,8 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { type Meter, WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { type Meter, WORK } from "../../base/resources/work.ts";
 import { RankQueue } from "../../proto/formats/rank_queue.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
 import type { ScanOptions, ScanPart } from "../mvcc.ts";

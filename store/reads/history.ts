@@ -10,9 +10,9 @@ import {
   isDeadline,
   isLease,
 } from "../../proto/formats/deadline.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import { hasVersion14 } from "../../base/version.ts";
-import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
+import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/resources/work.ts";
 import type { Store } from "../../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
 import type { KeyFilter } from "../ownership.ts";

@@ -6,8 +6,8 @@
  */
 
 import { LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { stepsOf } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { stepsOf } from "../../base/resources/work.ts";
 import { declarationOf } from "../../proto/formats/tenant.ts";
 import type {
   IndexInfo,

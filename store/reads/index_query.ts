@@ -13,14 +13,14 @@
  */
 
 import { LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 import {
   KEYS_PER_STEP,
   type Meter,
   WORK,
   workToCount,
   workToRead,
-} from "../../base/work.ts";
+} from "../../base/resources/work.ts";
 import {
   charactersOf,
   checksumOf,

@@ -6,8 +6,8 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { KEYS_PER_STEP, stepsOf } from "../../base/resources/work.ts";
 import { QUEUE_KEYS } from "../../proto/formats/bookkeeping.ts";
 import {
   deadlineOf,

@@ -14,8 +14,8 @@
  * @module
  */
 import { LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { KEYS_PER_STEP, workToCount } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { KEYS_PER_STEP, workToCount } from "../../base/resources/work.ts";
 import type { Mvcc } from "../mvcc.ts";
 import {
   type Key,

@@ -8,8 +8,8 @@
  *
  * @module
  */
-import { compareBytes } from "../../base/byte_order.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import { compareBytes } from "../../base/encoding/byte_order.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
 
 /** Items are sorted by numbers, by keys, or by bytes. */
 type Rank = number | string | Uint8Array;

@@ -6,11 +6,11 @@
  * @module
  */
 
-import { prefixEnd } from "../../base/latin1.ts";
+import { prefixEnd } from "../../base/encoding/latin1.ts";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { MIB } from "../../base/limits.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { KEYS_PER_STEP, stepsOf } from "../../base/resources/work.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { EVERY_TENANT, tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import type {

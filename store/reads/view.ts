@@ -9,9 +9,14 @@
  * @module
  */
 
-import type { Steps } from "../../base/scheduler.ts";
-import type { StepTimer } from "../../base/step_timer.ts";
-import { KEYS_PER_STEP, type Meter, stepsOf, WORK } from "../../base/work.ts";
+import type { Steps } from "../../base/resources/scheduler.ts";
+import type { StepTimer } from "../../base/resources/step_timer.ts";
+import {
+  KEYS_PER_STEP,
+  type Meter,
+  stepsOf,
+  WORK,
+} from "../../base/resources/work.ts";
 import { unwrapBounds } from "../../proto/formats/index_bounds.ts";
 import type { Filter } from "../../proto/formats/index_selection.ts";
 import { expiryOf } from "../key_index/deadline_order.ts";

@@ -8,7 +8,7 @@
  * @module
  */
 
-import type { StepTimer } from "../../base/step_timer.ts";
+import type { StepTimer } from "../../base/resources/step_timer.ts";
 import type { SearchStep } from "../key_index/expiry_minutes.ts";
 import type {
   LeasedKey,

@@ -3,7 +3,11 @@
 import { assert, assertEquals } from "@std/assert";
 import { setColorEnabled } from "@std/fmt/colors";
 import { bold, Output, ProgressBar, table } from "../../cli/terminal.ts";
-import { formatDuration, printable, shortened } from "../../base/text.ts";
+import {
+  formatDuration,
+  printable,
+  shortened,
+} from "../../base/encoding/text.ts";
 
 Deno.test("terminal: control characters are escaped", () => {
   const text = new TextEncoder().encode("ü\t\x1b[2J\x07\n\x9b😀");

@@ -6,7 +6,7 @@
  */
 
 import { setImmediate, setTimeout as realDelay } from "node:timers/promises";
-import { realTime } from "../../base/real_time.ts";
+import { realTime } from "../../base/time/real_time.ts";
 // It sets the real timers when it is loaded, which must not happen in the middle of a test.
 import "../../client/transport/node_timers.ts";
 

@@ -6,8 +6,8 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
+import { counted } from "../../base/encoding/text.ts";
 import { hasCode } from "../../base/errors.ts";
-import { counted } from "../../base/text.ts";
 import { Admin } from "../../client/admin.ts";
 import { connect, type Keyspace } from "../../client/client.ts";
 import { History } from "../../client/history.ts";

@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
-import { Logger } from "../../base/log.ts";
-import { Histogram, REQUEST_BOUNDS_S } from "../../base/metrics.ts";
+import { Logger } from "../../base/monitoring/log.ts";
+import { Histogram, REQUEST_BOUNDS_S } from "../../base/monitoring/metrics.ts";
 import { Activity } from "../../cluster/activity.ts";
 
 Deno.test("activity: a sample has the requests of all APIs since the previous one", () => {

@@ -2,7 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
-import { Logger } from "../../base/log.ts";
+import { Logger } from "../../base/monitoring/log.ts";
 import { Balancing } from "../../cluster/balancing.ts";
 import type { CatalogueChange } from "../../proto/generated/entry.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";

@@ -1,8 +1,8 @@
 import { assertEquals } from "@std/assert";
-import { JsonFile } from "../../base/background_files.ts";
+import { JsonFile } from "../../base/files/background_files.ts";
 import { CLUSTER_VERSION_MAX as NEW } from "../../base/version.ts";
 import { ClusterVersion } from "../../cluster/cluster_version.ts";
-import { ManualJsonDisk } from "../base/manual_json_disk.ts";
+import { ManualJsonDisk } from "../base/files/manual_json_disk.ts";
 
 const OLD = NEW - 1;
 

@@ -2,8 +2,8 @@
 
 import { assertEquals } from "@std/assert";
 import { LIMITS, MIB } from "../../base/limits.ts";
-import type { LogFields } from "../../base/log.ts";
-import { Scheduler } from "../../base/scheduler.ts";
+import type { LogFields } from "../../base/monitoring/log.ts";
+import { Scheduler } from "../../base/resources/scheduler.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import { DiskMaintenance } from "../../cluster/disk_maintenance.ts";
 import type { ReplicaWithFile } from "../../cluster/defragment.ts";

@@ -1,11 +1,11 @@
 /** A node with a failing disk, or with overloaded databases. */
 
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
-import { BUILT_IN_ZONES } from "../../base/built_in_zones.ts";
-import { SYSTEM_CLOCK } from "../../base/clock.ts";
-import { allSteps, Scheduler } from "../../base/scheduler.ts";
+import { BUILT_IN_ZONES } from "../../base/time/built_in_zones.ts";
+import { SYSTEM_CLOCK } from "../../base/time/clock.ts";
+import { allSteps, Scheduler } from "../../base/resources/scheduler.ts";
 import { parseConfig } from "../../base/config.ts";
-import { Logger } from "../../base/log.ts";
+import { Logger } from "../../base/monitoring/log.ts";
 import { StaleAddresses } from "../../cluster/stale_addresses.ts";
 import { breakDisks } from "../harness/broken_disk.ts";
 import { LIMITS } from "../../base/limits.ts";

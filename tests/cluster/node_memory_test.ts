@@ -1,7 +1,7 @@
 import { assertEquals, assertLess, assertMatch } from "@std/assert";
 import { LIMITS, MIB } from "../../base/limits.ts";
-import { Logger } from "../../base/log.ts";
-import { NodeResources } from "../../base/resources.ts";
+import { Logger } from "../../base/monitoring/log.ts";
+import { NodeResources } from "../../base/resources/resources.ts";
 import { keyIndexBytesMax, NodeMemory } from "../../cluster/node_memory.ts";
 import { IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
 import { headBytes } from "../../store/queues/head.ts";

@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { canonicalAddress } from "../../base/address.ts";
 import { parseConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
+import { canonicalAddress } from "../../base/network/address.ts";
 import type { JoinRequest } from "../../cluster/group/join.ts";
 import { PeerAddresses } from "../../cluster/peer_addresses.ts";
 import { StaleAddresses } from "../../cluster/stale_addresses.ts";

@@ -1,6 +1,6 @@
 /** What nodes that start ask each other: false claims, and wrong addresses. */
 
-import { SYSTEM_CLOCK } from "../../base/clock.ts";
+import { SYSTEM_CLOCK } from "../../base/time/clock.ts";
 import type { FinalDecision } from "../../cluster/bootstrap.ts";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";

@@ -7,7 +7,7 @@ import { RemovalCheck } from "../../cluster/removal_check.ts";
 import type { Hello, Report } from "../../proto/generated/peer.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { MemberId } from "../../replicate/message.ts";
-import { ManualJsonDisk } from "../base/manual_json_disk.ts";
+import { ManualJsonDisk } from "../base/files/manual_json_disk.ts";
 
 const ALL = ["node1", "node2"];
 const OTHERS = ["node2"];

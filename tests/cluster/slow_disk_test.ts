@@ -1,7 +1,7 @@
 import { assertEquals } from "@std/assert";
-import { DISK_BOUNDS_S, Histogram } from "../../base/metrics.ts";
+import { DISK_BOUNDS_S, Histogram } from "../../base/monitoring/metrics.ts";
 import { MIB } from "../../base/limits.ts";
-import { type DiskWork, PendingSyncs } from "../../base/pending_syncs.ts";
+import { type DiskWork, PendingSyncs } from "../../base/files/pending_syncs.ts";
 import { SlowDisk } from "../../cluster/slow_disk.ts";
 
 const TICK_MS = 50;

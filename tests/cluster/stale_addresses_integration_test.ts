@@ -6,7 +6,7 @@
 import { cpSync } from "node:fs";
 import { assert, assertEquals } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
-import { splitHostPort } from "../../base/host_port.ts";
+import { splitHostPort } from "../../base/network/host_port.ts";
 import { Admin } from "../../client/admin.ts";
 import { connect } from "../../client/client.ts";
 import { eventually, eventuallyMatches } from "../harness/cluster.ts";

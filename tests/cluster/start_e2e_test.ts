@@ -2,7 +2,7 @@
 
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
-import { Logger } from "../../base/log.ts";
+import { Logger } from "../../base/monitoring/log.ts";
 import { connect } from "../../client/client.ts";
 import { StoreLoader } from "../../store/store_loader.ts";
 import { eventually } from "../harness/cluster.ts";

@@ -1,5 +1,5 @@
 import { assertEquals, assertLessOrEqual } from "@std/assert";
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { Ticker } from "../../cluster/ticker.ts";
 import { Clock as Events } from "../sim/clock.ts";
 

@@ -1,7 +1,7 @@
 import { assertEquals, assertRejects } from "@std/assert";
-import { BUILT_IN_ZONES } from "../../base/built_in_zones.ts";
+import { BUILT_IN_ZONES } from "../../base/time/built_in_zones.ts";
 import { connect, DkvError } from "../../mod.ts";
-import { tzifFile } from "../base/tzif_file.ts";
+import { tzifFile } from "../base/time/tzif_file.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 
 const HOUR_MS = 3_600_000;

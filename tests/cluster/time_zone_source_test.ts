@@ -1,8 +1,8 @@
 import { assertEquals, assertMatch } from "@std/assert";
 import { dirname } from "node:path";
-import { BUILT_IN_ZONES } from "../../base/built_in_zones.ts";
+import { BUILT_IN_ZONES } from "../../base/time/built_in_zones.ts";
 import { TimeZoneSource } from "../../cluster/time_zone_source.ts";
-import { tzifFile } from "../base/tzif_file.ts";
+import { tzifFile } from "../base/time/tzif_file.ts";
 import { directoryTest } from "../harness/needs.ts";
 
 /** Installs a release of tzdata whose zones are all five hours ahead of UTC. */

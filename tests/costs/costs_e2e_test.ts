@@ -5,7 +5,7 @@
 
 import { assertEquals, assertLessOrEqual } from "@std/assert";
 import { LIMITS, MIB } from "../../base/limits.ts";
-import { WORK } from "../../base/work.ts";
+import { WORK } from "../../base/resources/work.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
 import * as api from "../../proto/generated/kvstore.ts";
 import { COMMANDS, OPERATIONS } from "../../store/operations/table.ts";

@@ -6,8 +6,8 @@
  * @module
  */
 
-import { Scheduler, type Step } from "../../base/scheduler.ts";
-import { StepTimer } from "../../base/step_timer.ts";
+import { Scheduler, type Step } from "../../base/resources/scheduler.ts";
+import { StepTimer } from "../../base/resources/step_timer.ts";
 import { SqliteMessageRows } from "../../cluster/disk/message_rows.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { countParts } from "../../proto/formats/json_text.ts";

@@ -7,8 +7,8 @@
 
 import { Buffer } from "node:buffer";
 import { assert } from "@std/assert";
+import { encode } from "../../base/encoding/protobuf.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { encode } from "../../base/protobuf.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { type Kv, openKv } from "../../client/denokv/kv.ts";
 import { Users } from "../../client/users.ts";

@@ -6,9 +6,9 @@
 
 import { Buffer } from "node:buffer";
 import { assertRejects } from "@std/assert";
+import { encode } from "../../base/encoding/protobuf.ts";
 import { DkvError } from "../../base/errors.ts";
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
-import { encode } from "../../base/protobuf.ts";
 import { writeSnapshotRead } from "../../proto/generated/kvconnect.ts";
 import { readOf } from "../../store/range.ts";
 import { atomic, CURRENT, get, put, transact } from "../store/requests.ts";

@@ -5,7 +5,7 @@
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { LISTENING } from "../../base/log.ts";
+import { LISTENING } from "../../base/monitoring/log.ts";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { NODE_VARIABLES } from "../../cli/launch/node_flags.ts";

@@ -5,12 +5,12 @@
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
+import { encode } from "../../base/encoding/protobuf.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { encode } from "../../base/protobuf.ts";
 import { connect } from "../../client/client.ts";
 import { writeRestoreStep } from "../../proto/generated/entry.ts";
 import { UNLIMITED } from "../../store/catalogue.ts";
-import { tzifFile } from "../base/tzif_file.ts";
+import { tzifFile } from "../base/time/tzif_file.ts";
 import {
   eventually,
   ONE_NODE,

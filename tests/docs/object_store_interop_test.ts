@@ -2,7 +2,7 @@
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { randomBytes } from "node:crypto";
-import { toLatin1 } from "../../base/latin1.ts";
+import { toLatin1 } from "../../base/encoding/latin1.ts";
 import { connect } from "../../client/client.ts";
 import { savedKeys } from "../cluster/backup/contents.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";

@@ -1,5 +1,5 @@
 import { AssertionError, assertThrows } from "@std/assert";
-import { BECAME_LEADER } from "../../base/log.ts";
+import { BECAME_LEADER } from "../../base/monitoring/log.ts";
 import { assertNotLogged } from "./absent_lines.ts";
 import { needs } from "./needs.ts";
 

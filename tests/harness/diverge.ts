@@ -4,7 +4,7 @@
  * @module
  */
 
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import { Journal } from "../../cluster/disk/journal.ts";
 import { SegmentFiles } from "../../cluster/disk/journal_segments.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";

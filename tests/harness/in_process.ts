@@ -11,7 +11,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { Buffer } from "node:buffer";
 import { parseArgs } from "node:util";
-import { Logger } from "../../base/log.ts";
+import { Logger } from "../../base/monitoring/log.ts";
 import { certificatesBeside } from "../../cli/installation.ts";
 import type { Exit, NodeSpec } from "../../cli/launch/launcher.ts";
 import type { Node } from "../../node.ts";

@@ -5,7 +5,11 @@
  */
 
 import { setImmediate } from "node:timers";
-import { type Cancel, type Clock, SYSTEM_CLOCK } from "../../base/clock.ts";
+import {
+  type Cancel,
+  type Clock,
+  SYSTEM_CLOCK,
+} from "../../base/time/clock.ts";
 
 export class ManualClock implements Clock {
   timeMs = 0;

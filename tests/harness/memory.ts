@@ -5,7 +5,7 @@
  * @module
  */
 
-import { collectGarbage } from "../../base/garbage.ts";
+import { collectGarbage } from "../../base/resources/garbage.ts";
 import { outcomeOf, outputOf } from "./outcome.ts";
 
 /** Prints `ticks KiB` for each process that exists. */

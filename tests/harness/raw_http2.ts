@@ -15,7 +15,7 @@ import {
 } from "../../base/http2/frame.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import { HpackDecoder } from "../../base/http2/hpack.ts";
-import { toBuffer } from "../../base/bytes.ts";
+import { toBuffer } from "../../base/encoding/bytes.ts";
 import { uint32 } from "../../base/http2/byte_buffer.ts";
 
 /** What the server has sent on a stream. */

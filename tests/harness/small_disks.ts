@@ -13,7 +13,7 @@
 
 import { assert } from "@std/assert";
 import { rmSync, statfsSync } from "node:fs";
-import { isNoSpace } from "../../base/files.ts";
+import { isNoSpace } from "../../base/files/files.ts";
 import { TestCluster, type TestClusterOptions, withOutput } from "./cluster.ts";
 import { CLUSTER_NEEDS, has, needs, ROOT, tempDir } from "./needs.ts";
 

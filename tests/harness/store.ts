@@ -5,7 +5,7 @@
  */
 
 import { assert } from "../../base/errors.ts";
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import { BOOKKEEPING } from "../../proto/formats/bookkeeping.ts";
 import { isDeadline, isLease } from "../../proto/formats/deadline.ts";
 import { KeyIndex } from "../../store/key_index/key_index.ts";

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { after } from "../../base/timer.ts";
+import { after } from "../../base/time/timer.ts";
 
 /**
  * Waits for a promise until a timeout or an abort, which don't cancel the operation behind it.

@@ -7,7 +7,7 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { LISTENING } from "../../base/log.ts";
+import { LISTENING } from "../../base/monitoring/log.ts";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { CLIENT_ENTRIES } from "../../scripts/client_entries.ts";
 import { freeAddresses } from "../harness/ports.ts";
@@ -173,7 +173,7 @@ function exportAll(entries: readonly string[]): string {
   return ['export * from "@dkv/client";', ...others].join("\n");
 }
 
-/** Compiles `pack/client_program.ts` against the types of the package, as strictly as possible. */
+/** Compiles `client_program.ts` against the types of the package, as strictly as possible. */
 async function compile(project: PackedProject): Promise<void> {
   const program = Deno.readTextFileSync(`${ROOT}tests/pack/client_program.ts`);
   const files: Record<string, string> = {

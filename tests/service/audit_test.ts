@@ -1,6 +1,6 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { Logger } from "../../base/log.ts";
+import { Logger } from "../../base/monitoring/log.ts";
 import { Audit, describeChange } from "../../service/audit.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 

@@ -1,7 +1,7 @@
 /** No call of a client goes on in a database that has replaced the client's database. */
 
 import { assertEquals } from "@std/assert";
-import { encode } from "../../base/protobuf.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { Connections } from "../../client/transport/connections.ts";

@@ -12,7 +12,7 @@ import {
   type ProxyTarget,
   type RoutedService,
 } from "../../service/database_router.ts";
-import type { Readiness } from "../../base/readiness.ts";
+import type { Readiness } from "../../base/monitoring/readiness.ts";
 import {
   type Database,
   type GroupPlacement,

@@ -2,7 +2,7 @@
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import { readAccess } from "../../cluster/group/read_gate.ts";
 import { INITIAL_WIDTH, ownerOf } from "../../proto/formats/shard_layout.ts";
 import { gateOf } from "../../service/gate.ts";

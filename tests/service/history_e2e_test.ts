@@ -7,7 +7,7 @@ import {
   assertMatch,
   assertRejects,
 } from "@std/assert";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
 import { Admin } from "../../client/admin.ts";
 import { encodeKey } from "../../proto/formats/denokv_key.ts";
 import { rawCalls } from "../harness/raw_calls.ts";

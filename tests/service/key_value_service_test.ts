@@ -2,7 +2,7 @@
 
 import { ANONYMOUS } from "../../store/caller.ts";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { GroupBudgets } from "../../base/resources.ts";
+import { GroupBudgets } from "../../base/resources/resources.ts";
 import { defaultSettings } from "../harness/settings.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { PlainUserChange } from "../../service/passwords.ts";
@@ -20,8 +20,8 @@ import {
   put as putRequest,
   transact,
 } from "../store/requests.ts";
-import { allSteps } from "../../base/scheduler.ts";
-import { KEYS_PER_STEP } from "../../base/work.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
+import { KEYS_PER_STEP } from "../../base/resources/work.ts";
 import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { runCycle } from "../cluster/group/cycle.ts";
 import { QUEUE } from "../store/queues/queue_model.ts";

@@ -4,7 +4,7 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import { Writer } from "../../base/protobuf.ts";
+import { Writer } from "../../base/encoding/protobuf.ts";
 import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import {
   createDatabase,

@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
 import type { Buffer } from "node:buffer";
+import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { MIB } from "../../base/limits.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
 import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import { leaseLayout } from "../../service/lease_keys.ts";
 import { TRUSTED } from "../../store/caller.ts";

@@ -1,8 +1,8 @@
 import { assertEquals, assertLess, assertRejects } from "@std/assert";
-import type { ByteStream } from "../../base/bytes.ts";
+import type { ByteStream } from "../../base/encoding/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
-import { NodeResources } from "../../base/resources.ts";
-import { Scheduler } from "../../base/scheduler.ts";
+import { NodeResources } from "../../base/resources/resources.ts";
+import { Scheduler } from "../../base/resources/scheduler.ts";
 import { ReadQueue } from "../../service/read_queue.ts";
 import { ManualClock } from "../harness/manual_clock.ts";
 

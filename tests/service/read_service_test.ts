@@ -6,10 +6,10 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { once } from "node:events";
-import { joinBytes } from "../../base/bytes.ts";
+import { joinBytes } from "../../base/encoding/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import { entryRange } from "../../proto/formats/denokv_keys.ts";
 import { snapshotRead } from "../../service/denokv/snapshot_reads.ts";
 import type { PlainUserChange } from "../../service/passwords.ts";

@@ -8,7 +8,7 @@
  */
 
 import { parseConfig } from "../../base/config.ts";
-import { NO_BYTES, Reader } from "../../base/protobuf.ts";
+import { NO_BYTES, Reader } from "../../base/encoding/protobuf.ts";
 import { readStatusResponse } from "../../proto/generated/kvstore.ts";
 import { BackupService } from "../../service/backup_service.ts";
 import {

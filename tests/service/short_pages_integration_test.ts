@@ -4,7 +4,7 @@
  */
 
 import { assertEquals } from "@std/assert";
-import { StepTimer } from "../../base/step_timer.ts";
+import { StepTimer } from "../../base/resources/step_timer.ts";
 import { type Client, connect, unchecked } from "../../mod.ts";
 import { openKv } from "../../client/denokv/kv.ts";
 import { History } from "../../client/history.ts";

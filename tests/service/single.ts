@@ -7,9 +7,9 @@
 import type { GroupOutputs } from "../../cluster/group/group_options.ts";
 import { TestStorage } from "../cluster/disk/storage.ts";
 import { assert } from "@std/assert";
-import { BUILT_IN_ZONES } from "../../base/built_in_zones.ts";
+import { BUILT_IN_ZONES } from "../../base/time/built_in_zones.ts";
 import { ReadQueue } from "../../service/read_queue.ts";
-import { GroupBudgets, NodeResources } from "../../base/resources.ts";
+import { GroupBudgets, NodeResources } from "../../base/resources/resources.ts";
 import { defaultSettings } from "../harness/settings.ts";
 import { Group } from "../../cluster/group/group.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";

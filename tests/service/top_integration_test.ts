@@ -1,7 +1,7 @@
 /** The samples behind `dkv top`. */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import { connect } from "../../client/client.ts";
 import {
   layoutOf,

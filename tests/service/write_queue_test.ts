@@ -1,7 +1,7 @@
 import { assertEquals, assertLess, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
-import type { Step } from "../../base/scheduler.ts";
+import type { Step } from "../../base/resources/scheduler.ts";
 import { isTransient } from "../../client/transport/retry.ts";
 import type { Quota } from "../../proto/generated/kvstore.ts";
 import { ANONYMOUS } from "../../store/caller.ts";

@@ -6,7 +6,7 @@
  * @module
  */
 
-import type { Cancel } from "../../base/clock.ts";
+import type { Cancel } from "../../base/time/clock.ts";
 import type { Checkpointer } from "../../cluster/disk/wal.ts";
 import type { Process } from "./machine.ts";
 

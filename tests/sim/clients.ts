@@ -13,7 +13,7 @@ import { isOneKey, rangeAfter } from "../../store/range.ts";
 import type { Entry, Range } from "../../proto/generated/kvstore.ts";
 import type { ReadCaller } from "../../cluster/group/read_gate.ts";
 import { DkvError } from "../../base/errors.ts";
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import type { Group } from "../../cluster/group/group.ts";
 import { ownStatement } from "../../cluster/group/parallel_read.ts";
 import type { Result } from "../../store/result.ts";

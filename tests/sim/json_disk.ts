@@ -1,10 +1,10 @@
 /**
- * The small files of a simulated data directory, for `base/background_files.ts`.
+ * The small files of a simulated data directory, for `base/files/background_files.ts`.
  *
  * @module
  */
 
-import type { JsonDisk } from "../../base/background_files.ts";
+import type { JsonDisk } from "../../base/files/background_files.ts";
 import type { Process } from "./machine.ts";
 
 /** A disk with one file, whose durable contents are a field of the machine's directory. */

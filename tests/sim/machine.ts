@@ -6,16 +6,16 @@
  */
 
 import { trueWallMs } from "./clock.ts";
-import { BUILT_IN_ZONES } from "../../base/built_in_zones.ts";
-import type { OnDurable } from "../../base/background_files.ts";
-import type { Cancel, Clock } from "../../base/clock.ts";
+import { BUILT_IN_ZONES } from "../../base/time/built_in_zones.ts";
+import type { OnDurable } from "../../base/files/background_files.ts";
+import type { Cancel, Clock } from "../../base/time/clock.ts";
 import type { Config } from "../../base/config.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
-import { Logger } from "../../base/log.ts";
-import { PendingSyncs } from "../../base/pending_syncs.ts";
+import { Logger } from "../../base/monitoring/log.ts";
+import { PendingSyncs } from "../../base/files/pending_syncs.ts";
 import { checkCause } from "./checks/elections.ts";
-import { Scheduler } from "../../base/scheduler.ts";
+import { Scheduler } from "../../base/resources/scheduler.ts";
 import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { Bootstrap, type FinalDecision } from "../../cluster/bootstrap.ts";
 import { NodeHost } from "../../cluster/host.ts";

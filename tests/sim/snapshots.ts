@@ -6,8 +6,8 @@
  */
 
 import { Buffer } from "node:buffer";
-import type { Cancel } from "../../base/clock.ts";
 import { DkvError } from "../../base/errors.ts";
+import type { Cancel } from "../../base/time/clock.ts";
 import type { SnapshotOwner } from "../../cluster/hosted_replica.ts";
 import type {
   SnapshotDescription,

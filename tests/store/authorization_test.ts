@@ -1,4 +1,4 @@
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
 import { BACKUP_ROLE } from "../../proto/formats/roles.ts";
 import type { Footprint } from "../../store/footprint.ts";

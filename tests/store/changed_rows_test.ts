@@ -1,6 +1,6 @@
 import { assertEquals, assertLess } from "@std/assert";
-import { allSteps } from "../../base/scheduler.ts";
-import { StepTimer } from "../../base/step_timer.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
+import { StepTimer } from "../../base/resources/step_timer.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { EMPTY_STATE } from "../../store.ts";
 import { changedRows } from "../../store/changed_rows.ts";

@@ -1,5 +1,5 @@
 import { assertEquals, assertGreater } from "@std/assert";
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import { EMPTY_STATE } from "../../store.ts";
 import { Compactor } from "../../store/compactor.ts";

@@ -1,6 +1,10 @@
 import { assertEquals, assertThrows } from "@std/assert";
+import {
+  encode,
+  type Reader,
+  type Writer,
+} from "../../base/encoding/protobuf.ts";
 import { DkvError } from "../../base/errors.ts";
-import { encode, type Reader, type Writer } from "../../base/protobuf.ts";
 import * as entry from "../../proto/generated/entry.ts";
 import { decodeRow } from "../../store/decode_row.ts";
 

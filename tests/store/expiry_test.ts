@@ -11,8 +11,8 @@ import {
 } from "@std/assert";
 import fc from "fast-check";
 import { LIMITS } from "../../base/limits.ts";
-import { allSteps } from "../../base/scheduler.ts";
-import { UNMETERED } from "../../base/work.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
+import { UNMETERED } from "../../base/resources/work.ts";
 import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
 import { revertRequest } from "../../service/grpc/history.ts";
 import type { Result, Store, StoreLimits } from "../../store.ts";

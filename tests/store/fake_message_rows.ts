@@ -6,8 +6,8 @@
  * @module
  */
 
+import { encode, NO_BYTES, Reader } from "../../base/encoding/protobuf.ts";
 import { assert } from "../../base/errors.ts";
-import { encode, NO_BYTES, Reader } from "../../base/protobuf.ts";
 import {
   type MessageChange,
   type MessageHead,

@@ -6,7 +6,7 @@
  */
 
 import { assert } from "../../base/errors.ts";
-import { StepTimer } from "../../base/step_timer.ts";
+import { StepTimer } from "../../base/resources/step_timer.ts";
 import { IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
 import type { PageRows } from "../../store/lsm/page_file.ts";
 

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import type { ListOptions, ListPage, Store } from "../../store.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
 import { readEntries } from "../../store/values.ts";

@@ -4,8 +4,8 @@
  * @module
  */
 
-import { fromLatin1 } from "../../base/latin1.ts";
-import { allSteps } from "../../base/scheduler.ts";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import type {
   EnqueueRequest,
   Index,

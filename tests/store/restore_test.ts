@@ -1,5 +1,5 @@
 import { UNLIMITED } from "../../store/catalogue.ts";
-import { encode } from "../../base/protobuf.ts";
+import { encode } from "../../base/encoding/protobuf.ts";
 import {
   assert,
   assertEquals,

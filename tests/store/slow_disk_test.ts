@@ -10,8 +10,8 @@ import {
   assertLessOrEqual,
 } from "@std/assert";
 import { LIMITS, MIB } from "../../base/limits.ts";
-import { allSteps, type Steps } from "../../base/scheduler.ts";
-import { STEP_READ_MS, StepTimer } from "../../base/step_timer.ts";
+import { allSteps, type Steps } from "../../base/resources/scheduler.ts";
+import { STEP_READ_MS, StepTimer } from "../../base/resources/step_timer.ts";
 import { INITIAL_WIDTH } from "../../proto/formats/shard_layout.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { KeyLookups } from "../../service/key_lookups.ts";

@@ -1,7 +1,7 @@
 /** What a shard accepts and refuses around a split, and what is left of it after trimming. */
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { Budget } from "../../base/budget.ts";
+import { Budget } from "../../base/resources/budget.ts";
 import { DkvError } from "../../base/errors.ts";
 import { CompactionPolicy } from "../../cluster/group/compaction.ts";
 import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";

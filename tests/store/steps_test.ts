@@ -1,13 +1,13 @@
 /** Long commands in steps: between two steps, reads and watches see nothing of the command. */
 
 import { assertEquals, assertGreater } from "@std/assert";
-import { Budget } from "../../base/budget.ts";
+import { Budget } from "../../base/resources/budget.ts";
 import { EMPTY_STATE, type Store, type WatchEvent } from "../../store.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
 import { Watchers } from "../../store/watch.ts";
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
 import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { View } from "../../store/reads/view.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";

@@ -4,8 +4,8 @@
  * @module
  */
 
-import { Budget } from "../../base/budget.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { Budget } from "../../base/resources/budget.ts";
 import type { Store } from "../../store.ts";
 import { Watchers } from "../../store/watch.ts";
 

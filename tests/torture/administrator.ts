@@ -7,7 +7,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { type Client, connect } from "../../client/client.ts";
-import { delay } from "../../base/timer.ts";
+import { delay } from "../../base/time/timer.ts";
 import { Users } from "../../client/users.ts";
 
 const PAUSE_MS = 100;

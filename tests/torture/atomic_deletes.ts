@@ -9,7 +9,7 @@
 
 import { assertEquals, assertLess } from "@std/assert";
 import { LIMITS, MIB } from "../../base/limits.ts";
-import { BECAME_LEADER } from "../../base/log.ts";
+import { BECAME_LEADER } from "../../base/monitoring/log.ts";
 import { connect } from "../../mod.ts";
 import { ENTRY_OVERHEAD_BYTES } from "../../store/indexes/entries.ts";
 import { TestCluster } from "../harness/cluster.ts";

@@ -12,7 +12,7 @@
 
 import { assert } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
-import { BECAME_LEADER } from "../../base/log.ts";
+import { BECAME_LEADER } from "../../base/monitoring/log.ts";
 import { type Client, connect, DkvError } from "../../mod.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { optionsOf } from "../harness/options.ts";

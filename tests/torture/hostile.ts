@@ -6,7 +6,7 @@
  */
 
 import { type Hello, readFrameReply } from "../../proto/generated/peer.ts";
-import { Reader } from "../../base/protobuf.ts";
+import { Reader } from "../../base/encoding/protobuf.ts";
 import { Buffer } from "node:buffer";
 import { encodeFrame, PROTOCOL_VERSION } from "../../cluster/peer/frame.ts";
 import type { Message } from "../../replicate/message.ts";

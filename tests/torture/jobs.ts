@@ -8,7 +8,7 @@
 
 import { assertEquals } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { delay } from "../../base/timer.ts";
+import { delay } from "../../base/time/timer.ts";
 import {
   type Client,
   connect,

@@ -7,7 +7,7 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import { delay } from "../../base/timer.ts";
+import { delay } from "../../base/time/timer.ts";
 import { closedLoop } from "../../cli/load.ts";
 import { type Client, unchecked } from "../../mod.ts";
 import {

@@ -12,7 +12,7 @@
 
 import { assertEquals } from "@std/assert";
 import { DkvError, hasClass } from "../../base/errors.ts";
-import { delay } from "../../base/timer.ts";
+import { delay } from "../../base/time/timer.ts";
 import {
   type Client,
   connect,

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { BECAME_LEADER } from "../../base/log.ts";
+import { BECAME_LEADER } from "../../base/monitoring/log.ts";
 import { exitText } from "../../cli/launch/launcher.ts";
 import type { TestCluster } from "../harness/cluster.ts";
 

@@ -12,8 +12,8 @@
  */
 
 import { assertEquals } from "@std/assert";
-import { LISTENING } from "../../base/log.ts";
-import { Writer } from "../../base/protobuf.ts";
+import { LISTENING } from "../../base/monitoring/log.ts";
+import { Writer } from "../../base/encoding/protobuf.ts";
 import { CANCEL, WINDOW_BYTES_MAX } from "../../base/http2/frame.ts";
 import { connect } from "../../mod.ts";
 import { TestCluster } from "../harness/cluster.ts";

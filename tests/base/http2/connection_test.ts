@@ -1,9 +1,9 @@
 import { assert, assertEquals, assertLess } from "@std/assert";
-import { allocate, sendOnlyOnce } from "../../../base/buffer_pool.ts";
 import { ByteBuffer } from "../../../base/http2/byte_buffer.ts";
 import { Http2Connection } from "../../../base/http2/connection.ts";
 import * as frame from "../../../base/http2/frame.ts";
 import { type Headers, HpackEncoder } from "../../../base/http2/hpack.ts";
+import { allocate, sendOnlyOnce } from "../../../base/resources/buffer_pool.ts";
 import { cpuTimeMsOf } from "../../harness/cpu_time.ts";
 import {
   blockOf,

@@ -12,7 +12,7 @@ import { Http2Connection } from "../../../base/http2/connection.ts";
 import * as frame from "../../../base/http2/frame.ts";
 import { type Headers, HpackEncoder } from "../../../base/http2/hpack.ts";
 import type { Http2Event, Http2Limits } from "../../../base/http2/stream.ts";
-import { joinBytes } from "../../../base/bytes.ts";
+import { joinBytes } from "../../../base/encoding/bytes.ts";
 
 export const REQUEST: Headers = [
   ...[":method", "POST", ":scheme", "http", ":path", "/test.Echo/Echo"],

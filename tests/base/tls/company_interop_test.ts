@@ -1,7 +1,7 @@
 /** Real nodes, with their scoped permissions, on certificates as other CAs deliver them. */
 
 import { assertEquals, assertRejects } from "@std/assert";
-import { LISTENING } from "../../../base/log.ts";
+import { LISTENING } from "../../../base/monitoring/log.ts";
 import { Subprocess } from "../../../cli/launch/launcher.ts";
 import { freeAddresses } from "../../harness/ports.ts";
 import { connect } from "../../../client/client.ts";

@@ -3,8 +3,8 @@
  */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { splitHostPort } from "../../../base/host_port.ts";
-import { LISTENING } from "../../../base/log.ts";
+import { splitHostPort } from "../../../base/network/host_port.ts";
+import { LISTENING } from "../../../base/monitoring/log.ts";
 import { Subprocess } from "../../../cli/launch/launcher.ts";
 import { assertNotLogged } from "../../harness/absent_lines.ts";
 import { eventually } from "../../harness/cluster.ts";

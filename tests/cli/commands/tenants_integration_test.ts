@@ -1,7 +1,7 @@
 /** What an operator sees of tenants in a sharded database: lists, metrics, and the erase. */
 
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
-import { fromLatin1 } from "../../../base/latin1.ts";
+import { fromLatin1 } from "../../../base/encoding/latin1.ts";
 import { Admin } from "../../../client/admin.ts";
 import {
   type Client,

@@ -2,7 +2,7 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { readConfig } from "../../../base/config.ts";
-import { LISTENING } from "../../../base/log.ts";
+import { LISTENING } from "../../../base/monitoring/log.ts";
 import { assertNotLogged } from "../../harness/absent_lines.ts";
 import { eventually } from "../../harness/cluster.ts";
 import {

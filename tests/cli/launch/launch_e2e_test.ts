@@ -14,7 +14,7 @@ import {
 } from "@std/assert";
 import { parseConfig } from "../../../base/config.ts";
 import { DkvError } from "../../../base/errors.ts";
-import { LISTENING } from "../../../base/log.ts";
+import { LISTENING } from "../../../base/monitoring/log.ts";
 import {
   exitText,
   nodeArgs,

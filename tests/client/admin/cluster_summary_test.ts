@@ -5,7 +5,7 @@ import {
   type NodeRow,
   summaryOf,
 } from "../../../client/admin/cluster_summary.ts";
-import { NO_BYTES, Reader } from "../../../base/protobuf.ts";
+import { NO_BYTES, Reader } from "../../../base/encoding/protobuf.ts";
 import { readStatusResponse } from "../../../proto/generated/kvstore_client.ts";
 import {
   type MemberStatus,

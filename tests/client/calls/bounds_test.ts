@@ -1,8 +1,8 @@
 /** What the bounds of a range become in the protocols. */
 
 import { assertEquals, assertThrows } from "@std/assert";
+import { toLatin1 } from "../../../base/encoding/latin1.ts";
 import { DkvError } from "../../../base/errors.ts";
-import { toLatin1 } from "../../../base/latin1.ts";
 import type { RangeBounds } from "../../../client/calls/bounds.ts";
 import { Prefix } from "../../../client/calls/prefix.ts";
 import { toIndexRange } from "../../../client/operations/index_query.ts";

@@ -14,7 +14,7 @@ import {
   InvalidValueError,
 } from "../../../client/client.ts";
 import { hasCode } from "../../../base/errors.ts";
-import { fromLatin1 } from "../../../base/latin1.ts";
+import { fromLatin1 } from "../../../base/encoding/latin1.ts";
 import { clientSteps, inEachKind, rejectsWith } from "../helpers.ts";
 import { skipInto, stopOf } from "./migration_failures.ts";
 

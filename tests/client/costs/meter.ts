@@ -9,8 +9,8 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import { SYSTEM_CLOCK } from "../../../base/clock.ts";
-import { encode, Reader } from "../../../base/protobuf.ts";
+import { SYSTEM_CLOCK } from "../../../base/time/clock.ts";
+import { encode, Reader } from "../../../base/encoding/protobuf.ts";
 import type { ClientCall } from "../../../client/transport/channel.ts";
 import { HistoryHold } from "../../../client/keys/history_hold.ts";
 import { Endpoints } from "../../../client/transport/endpoints.ts";

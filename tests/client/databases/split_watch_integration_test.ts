@@ -1,7 +1,7 @@
 /** Watches, their tokens and reads of all shards across splits, on a real node. */
 
 import { assertEquals } from "@std/assert";
-import { NO_BYTES } from "../../../base/protobuf.ts";
+import { NO_BYTES } from "../../../base/encoding/protobuf.ts";
 import { ChangePoller } from "../../../client/admin/change_poller.ts";
 import { SingleNode } from "../../../client/admin/single_node.ts";
 import {

@@ -7,8 +7,8 @@ import {
   assertLessOrEqual,
 } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
-import { Reader } from "../../../base/protobuf.ts";
-import { delay } from "../../../base/timer.ts";
+import { Reader } from "../../../base/encoding/protobuf.ts";
+import { delay } from "../../../base/time/timer.ts";
 import { Owner } from "../../../client/databases/shard_owner.ts";
 import { Lease } from "../../../client/keys/lease.ts";
 import { LeaseCalls } from "../../../client/keys/lease_calls.ts";

@@ -5,8 +5,8 @@
  * @module
  */
 
+import { encode, Reader } from "../../../base/encoding/protobuf.ts";
 import { DkvError, type ErrorCode } from "../../../base/errors.ts";
-import { encode, Reader } from "../../../base/protobuf.ts";
 import type {
   CallHandlers,
   ClientCall,

@@ -1,7 +1,7 @@
 /** The division of a listener's credits, against shards that answer at once. */
 
 import { assert, assertEquals } from "@std/assert";
-import type { Mutable } from "../../../base/protobuf.ts";
+import type { Mutable } from "../../../base/encoding/protobuf.ts";
 import {
   divideCredits,
   type Share,

@@ -3,7 +3,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
-import { delay } from "../../../base/timer.ts";
+import { delay } from "../../../base/time/timer.ts";
 import {
   connect,
   type MessageContext,

@@ -4,7 +4,7 @@ import { assertEquals } from "@std/assert";
 import { connect } from "../../../client/client.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { isolation, runIsolated } from "../../../client/queues/isolation.ts";
-import { encode } from "../../../base/protobuf.ts";
+import { encode } from "../../../base/encoding/protobuf.ts";
 import { QUEUES_LISTEN } from "../../../proto/generated/kvstore_client.ts";
 import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
 import { rawCalls } from "../../harness/raw_calls.ts";

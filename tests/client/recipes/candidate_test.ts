@@ -2,7 +2,7 @@
 
 import { assertEquals, assertMatch } from "@std/assert";
 import { DkvError, type ErrorCode } from "../../../base/errors.ts";
-import { delay } from "../../../base/timer.ts";
+import { delay } from "../../../base/time/timer.ts";
 import type { CallOptions } from "../../../client/calls/arguments.ts";
 import type { KeyValue } from "../../../client/key_value.ts";
 import { Lease } from "../../../client/keys/lease.ts";

@@ -2,7 +2,7 @@
 
 import { assert, assertRejects } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
-import { toLatin1 } from "../../../base/latin1.ts";
+import { toLatin1 } from "../../../base/encoding/latin1.ts";
 import { connect, DkvError } from "../../../mod.ts";
 import {
   clusterTest,

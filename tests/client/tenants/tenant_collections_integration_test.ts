@@ -2,7 +2,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { z } from "zod";
-import { fromLatin1 } from "../../../base/latin1.ts";
+import { fromLatin1 } from "../../../base/encoding/latin1.ts";
 import { Admin } from "../../../client/admin.ts";
 import { type Client, connect, json } from "../../../client/client.ts";
 import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";

@@ -2,10 +2,10 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { z } from "zod";
+import { encode } from "../../../base/encoding/protobuf.ts";
 import { DkvError, hasCode } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { encode } from "../../../base/protobuf.ts";
-import { delay } from "../../../base/timer.ts";
+import { delay } from "../../../base/time/timer.ts";
 import { type Client, connect, type Queue } from "../../../client/client.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { QUEUE_PATH } from "../../../client/operations/queue_message.ts";

@@ -1,7 +1,7 @@
 /** The timeout of updates, with a fake clock and a fake store of one key. */
 
 import { assertEquals, assertMatch } from "@std/assert";
-import { delay } from "../../../base/timer.ts";
+import { delay } from "../../../base/time/timer.ts";
 import type { CallOptions } from "../../../client/calls/arguments.ts";
 import { Requests } from "../../../client/keys/requests.ts";
 import type { Shards } from "../../../client/databases/shards.ts";

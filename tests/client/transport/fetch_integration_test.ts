@@ -1,8 +1,8 @@
 /** What differs when the client uses `fetch`, on one real node. */
 
 import { assertEquals, assertMatch } from "@std/assert";
+import { encode } from "../../../base/encoding/protobuf.ts";
 import { prefixOf } from "../../../base/http2/message_reader.ts";
-import { encode } from "../../../base/protobuf.ts";
 import { connect } from "../../../client/client.ts";
 import { FetchChannel } from "../../../client/transport/fetch_channel.ts";
 import { KEY_VALUE_GRANT } from "../../../proto/generated/kvstore_client.ts";

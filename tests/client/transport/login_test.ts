@@ -2,7 +2,7 @@
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
-import { performance } from "../../../base/timer.ts";
+import { performance } from "../../../base/time/timer.ts";
 import { withCaller } from "../../../client/transport/caller.ts";
 import { Login, type LogInCall } from "../../../client/transport/login.ts";
 import { isOutage } from "../../../client/transport/retry.ts";

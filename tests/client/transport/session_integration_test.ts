@@ -8,7 +8,7 @@ import { Connections } from "../../../client/transport/connections.ts";
 import { callOf, Endpoint } from "../../../client/transport/endpoints.ts";
 import { Users } from "../../../client/users.ts";
 import { hasCode } from "../../../base/errors.ts";
-import { NO_BYTES } from "../../../base/protobuf.ts";
+import { NO_BYTES } from "../../../base/encoding/protobuf.ts";
 import {
   CLUSTER_METHODS,
   DATABASES_METHODS,

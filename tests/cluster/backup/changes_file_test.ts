@@ -1,7 +1,7 @@
 /** What a loss of power, and other damage, does to the directory of `dkv backup --follow`. */
 
 import { assertEquals, assertRejects } from "@std/assert";
-import { joinBytes } from "../../../base/bytes.ts";
+import { joinBytes } from "../../../base/encoding/bytes.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { MIB } from "../../../base/limits.ts";
 import { Archive, archiveFiles } from "../../../cluster/backup/archive.ts";

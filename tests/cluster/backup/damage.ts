@@ -7,8 +7,8 @@
 
 import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
+import { toLatin1 } from "../../../base/encoding/latin1.ts";
 import { DkvError } from "../../../base/errors.ts";
-import { toLatin1 } from "../../../base/latin1.ts";
 import { CommandError } from "../../../cli/exit.ts";
 import type { Backup } from "../../../cluster/backup/backup.ts";
 import { Random } from "../../sim/random.ts";

@@ -2,7 +2,7 @@
 
 import { assertEquals, assertMatch } from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { offlineBackup } from "../../../cluster/backup/offline.ts";
 import { openBackup } from "../../../cluster/backup/open.ts";
 import { saveBackup } from "../../../cluster/backup/save.ts";

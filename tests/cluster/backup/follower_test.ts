@@ -1,7 +1,7 @@
 /** The follower in an outage, and on a full disk. Its source throws the errors of both. */
 
 import { assertEquals, assertRejects } from "@std/assert";
-import { joinBytes } from "../../../base/bytes.ts";
+import { joinBytes } from "../../../base/encoding/bytes.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { followedCluster } from "../../../cli/backup.ts";
 import { connect } from "../../../client/client.ts";

@@ -3,7 +3,7 @@
 import { assertEquals, assertGreater, assertMatch } from "@std/assert";
 import { readFileSync } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { rebuildKeyIndex } from "../../../cluster/backup/index_rebuild.ts";
 import { offlineBackup } from "../../../cluster/backup/offline.ts";
 import { saveBackup } from "../../../cluster/backup/save.ts";

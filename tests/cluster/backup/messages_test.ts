@@ -5,9 +5,9 @@
 
 import { assertEquals, assertGreater } from "@std/assert";
 import { crc32 } from "node:zlib";
-import { joinBytes } from "../../../base/bytes.ts";
+import { joinBytes } from "../../../base/encoding/bytes.ts";
+import { NO_BYTES } from "../../../base/encoding/protobuf.ts";
 import { LIMITS, MIB } from "../../../base/limits.ts";
-import { NO_BYTES } from "../../../base/protobuf.ts";
 import {
   openBackup,
   type OpenBackupOptions,

@@ -1,7 +1,7 @@
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
-import { encode } from "../../../base/protobuf.ts";
+import { encode } from "../../../base/encoding/protobuf.ts";
 import { offlineBackup } from "../../../cluster/backup/offline.ts";
 import { openBackup } from "../../../cluster/backup/open.ts";
 import { saveBackup } from "../../../cluster/backup/save.ts";

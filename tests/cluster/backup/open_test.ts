@@ -33,7 +33,7 @@ import {
   fullSection,
   incrementalSection,
 } from "../../../cluster/backup/section.ts";
-import { joinBytes, toBuffer } from "../../../base/bytes.ts";
+import { joinBytes, toBuffer } from "../../../base/encoding/bytes.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { LIMITS } from "../../../base/limits.ts";

@@ -5,7 +5,7 @@
  */
 
 import { existsSync } from "node:fs";
-import { joinBytes, toBuffer } from "../../../base/bytes.ts";
+import { joinBytes, toBuffer } from "../../../base/encoding/bytes.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { archivePath } from "../../../cluster/backup/archive.ts";
 import type { Backup } from "../../../cluster/backup/backup.ts";

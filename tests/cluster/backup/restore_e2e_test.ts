@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { encode } from "../../../base/protobuf.ts";
+import { encode } from "../../../base/encoding/protobuf.ts";
 import { EXIT } from "../../../cli/exit.ts";
 import { connect } from "../../../client/client.ts";
 import { Users } from "../../../client/users.ts";

@@ -7,7 +7,7 @@
 import { assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { DatabaseSync } from "node:sqlite";
-import { toLatin1 } from "../../../base/latin1.ts";
+import { toLatin1 } from "../../../base/encoding/latin1.ts";
 import { fetchBackup } from "../../../cli/backup.ts";
 import { ImportSource } from "../../../cli/importer.ts";
 import { type Client, connect } from "../../../client/client.ts";

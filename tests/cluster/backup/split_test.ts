@@ -4,7 +4,7 @@
  */
 
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
-import { encode } from "../../../base/protobuf.ts";
+import { encode } from "../../../base/encoding/protobuf.ts";
 import { Archive } from "../../../cluster/backup/archive.ts";
 import type { Backup } from "../../../cluster/backup/backup.ts";
 import { backupOf, openBackup } from "../../../cluster/backup/open.ts";

@@ -2,8 +2,8 @@
 
 import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
-import { Logger } from "../../../base/log.ts";
-import { allSteps } from "../../../base/scheduler.ts";
+import { Logger } from "../../../base/monitoring/log.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { DataDirectory } from "../../../cluster/disk/data_directory.ts";
 import { NodeMetrics } from "../../../cluster/metrics.ts";
 import { directoryTest } from "../../harness/needs.ts";

@@ -12,7 +12,7 @@ import fc from "fast-check";
 import "../../harness/seed.ts";
 import { AssertionError, DkvError } from "../../../base/errors.ts";
 import type { GroupLog, JournalMark } from "../../../cluster/disk/group_log.ts";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { Journal } from "../../../cluster/disk/journal.ts";
 import { FIRST_FRAME_AT } from "../../../cluster/disk/journal_salt.ts";
 import type { LogEntry } from "../../../replicate/message.ts";

@@ -2,7 +2,11 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../../base/errors.ts";
 import { KIB, LIMITS, MIB } from "../../../base/limits.ts";
-import { type Mutable, NO_BYTES, Reader } from "../../../base/protobuf.ts";
+import {
+  type Mutable,
+  NO_BYTES,
+  Reader,
+} from "../../../base/encoding/protobuf.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import {
   type MessageHead,

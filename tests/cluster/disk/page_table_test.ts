@@ -2,7 +2,7 @@ import { assertEquals, assertLess, assertThrows } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../../base/errors.ts";
 import { MIB } from "../../../base/limits.ts";
-import { StepTimer } from "../../../base/step_timer.ts";
+import { StepTimer } from "../../../base/resources/step_timer.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import type { Store } from "../../../store.ts";
 import { IndexMemory } from "../../../store/lsm/memory.ts";

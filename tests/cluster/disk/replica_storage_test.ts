@@ -1,4 +1,4 @@
-import { NO_BYTES } from "../../../base/protobuf.ts";
+import { NO_BYTES } from "../../../base/encoding/protobuf.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import { backup, DatabaseSync } from "node:sqlite";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";

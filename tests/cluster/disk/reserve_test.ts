@@ -2,7 +2,7 @@
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { gzipSync } from "node:zlib";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { Journal } from "../../../cluster/disk/journal.ts";
 import { mergeInBackground } from "../../../cluster/group/background_merge.ts";
 import { applyOne, compact, delRange } from "../../store/requests.ts";

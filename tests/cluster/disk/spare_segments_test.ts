@@ -8,9 +8,9 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import "../../harness/seed.ts";
-import type { OnDurable } from "../../../base/background_files.ts";
+import type { OnDurable } from "../../../base/files/background_files.ts";
 import { KIB } from "../../../base/limits.ts";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import type { GroupLog, JournalMark } from "../../../cluster/disk/group_log.ts";
 import { Journal } from "../../../cluster/disk/journal.ts";
 import type {

@@ -5,9 +5,9 @@ import {
   assertThrows,
 } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
+import { NO_BYTES, Reader } from "../../../base/encoding/protobuf.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { KIB } from "../../../base/limits.ts";
-import { NO_BYTES, Reader } from "../../../base/protobuf.ts";
 import { fileBytes } from "../../../cluster/disk/free_space.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { verifyLiveFile } from "../../../cluster/disk/verify.ts";

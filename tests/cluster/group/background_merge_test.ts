@@ -2,9 +2,9 @@
 
 import { assert, assertEquals, assertLess } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
+import type { Mutable } from "../../../base/encoding/protobuf.ts";
 import { MIB } from "../../../base/limits.ts";
-import type { Mutable } from "../../../base/protobuf.ts";
-import { Scheduler } from "../../../base/scheduler.ts";
+import { Scheduler } from "../../../base/resources/scheduler.ts";
 import { fileBytes } from "../../../cluster/disk/free_space.ts";
 import { PAGE_BYTES } from "../../../cluster/disk/schema.ts";
 import type { Checkpointer } from "../../../cluster/disk/wal.ts";

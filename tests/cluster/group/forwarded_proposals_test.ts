@@ -3,7 +3,7 @@ import fc from "fast-check";
 import "../../harness/seed.ts";
 import type protobuf from "protobufjs";
 import { LIMITS } from "../../../base/limits.ts";
-import { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../base/resources/budget.ts";
 import { ForwardedProposals } from "../../../cluster/group/forwarded_proposals.ts";
 import { encodeCommand } from "../../../store/command.ts";
 import type { Command } from "../../../proto/generated/entry.ts";

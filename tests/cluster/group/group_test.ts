@@ -22,7 +22,7 @@ import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { versionAt } from "../disk/sqlite_rows.ts";
 import type { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
 import { DkvError } from "../../../base/errors.ts";
-import type { Mutable } from "../../../base/protobuf.ts";
+import type { Mutable } from "../../../base/encoding/protobuf.ts";
 import type { Checkpointer } from "../../../cluster/disk/wal.ts";
 import { DiskRoom } from "../../../cluster/disk/room.ts";
 import { BackupView } from "../../../cluster/group/backup_view.ts";

@@ -1,5 +1,5 @@
 import { assertEquals } from "@std/assert";
-import type { Step } from "../../../base/scheduler.ts";
+import type { Step } from "../../../base/resources/scheduler.ts";
 import type { Request } from "../../../store/command.ts";
 import { singleGroup } from "../../service/single.ts";
 import { changeUsers, put, transact } from "../../store/requests.ts";

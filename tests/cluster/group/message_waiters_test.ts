@@ -1,7 +1,7 @@
 /** Which end each waiter holds, and how much memory the ends take. */
 
 import { assertEquals } from "@std/assert";
-import { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../base/resources/budget.ts";
 import {
   type MessageWaiter,
   MessageWaiters,

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { BUILT_IN_ZONES } from "../../../base/built_in_zones.ts";
+import { BUILT_IN_ZONES } from "../../../base/time/built_in_zones.ts";
 import { CLUSTER_VERSION_MAX } from "../../../base/version.ts";
 import { DiskRoom } from "../../../cluster/disk/room.ts";
 import type { GroupOutputs } from "../../../cluster/group/group_options.ts";

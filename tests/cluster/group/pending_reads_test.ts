@@ -1,6 +1,6 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { Budget } from "../../../base/budget.ts";
 import { DkvError } from "../../../base/errors.ts";
+import { Budget } from "../../../base/resources/budget.ts";
 import { PendingReads } from "../../../cluster/group/pending_reads.ts";
 
 class Fixture {

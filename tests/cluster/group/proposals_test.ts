@@ -1,4 +1,4 @@
-import { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../base/resources/budget.ts";
 import { ANONYMOUS } from "../../../store/caller.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import {

@@ -1,5 +1,5 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { fixedZone, type TimeZones } from "../../../base/time_zone.ts";
+import { fixedZone, type TimeZones } from "../../../base/time/time_zone.ts";
 import { SchedulePlanner } from "../../../cluster/group/schedule_planner.ts";
 import type { Request } from "../../../store/command.ts";
 import type { Result } from "../../../store/result.ts";

@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
 import { MIB } from "../../../base/limits.ts";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { Journal } from "../../../cluster/disk/journal.ts";
 import { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
 import { Syncs } from "../../../cluster/group/syncs.ts";

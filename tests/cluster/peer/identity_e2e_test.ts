@@ -18,7 +18,7 @@ import {
   retire,
   saveIdentity,
 } from "../../../cluster/peer/identity.ts";
-import { ManualJsonDisk } from "../../base/manual_json_disk.ts";
+import { ManualJsonDisk } from "../../base/files/manual_json_disk.ts";
 import { NodeProcess, type NodeSpec } from "../../../cli/launch/launcher.ts";
 import { parseConfig } from "../../../base/config.ts";
 import { clusterTest, eventually, TestCluster } from "../../harness/cluster.ts";

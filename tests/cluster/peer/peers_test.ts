@@ -5,7 +5,7 @@
  * @module
  */
 
-import { delay } from "../../../base/timer.ts";
+import { delay } from "../../../base/time/timer.ts";
 import { OLD_CLUSTER_ADVICE } from "../../../base/version.ts";
 import {
   type Hello,

@@ -12,7 +12,7 @@ import {
   readFrameReply,
   writeFrameReply,
 } from "../../../proto/generated/peer.ts";
-import { Reader } from "../../../base/protobuf.ts";
+import { Reader } from "../../../base/encoding/protobuf.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import { Buffer } from "node:buffer";
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";

@@ -1,8 +1,8 @@
 /** What the loss of a zone would stop, as a node computes it from a real catalogue and reports. */
 
 import { assert, assertEquals } from "@std/assert";
+import { NO_BYTES, Reader } from "../../../base/encoding/protobuf.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { NO_BYTES, Reader } from "../../../base/protobuf.ts";
 import { isFine, summaryOf } from "../../../client/admin/cluster_summary.ts";
 import { voterChange } from "../../../cluster/group/voters.ts";
 import { placeNewGroups } from "../../../cluster/placement/placement.ts";

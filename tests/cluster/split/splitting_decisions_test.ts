@@ -2,7 +2,7 @@
 
 import { assertEquals, assertMatch } from "@std/assert";
 import { SETTINGS } from "../../../base/config.ts";
-import { Logger } from "../../../base/log.ts";
+import { Logger } from "../../../base/monitoring/log.ts";
 import { Balancing } from "../../../cluster/balancing.ts";
 import { type GroupLoad, REPORT_TICKS } from "../../../cluster/load_reports.ts";
 import { trafficOf } from "../../../cluster/placement/load.ts";

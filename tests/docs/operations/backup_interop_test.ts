@@ -4,7 +4,7 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { toLatin1 } from "../../../base/latin1.ts";
+import { toLatin1 } from "../../../base/encoding/latin1.ts";
 import { openBackup } from "../../../cluster/backup/open.ts";
 import { savedKeys } from "../../cluster/backup/contents.ts";
 import { eventually } from "../../harness/cluster.ts";

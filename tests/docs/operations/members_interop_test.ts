@@ -4,8 +4,8 @@
  */
 
 import { assertEquals, assertMatch } from "@std/assert";
-import { splitHostPort } from "../../../base/host_port.ts";
-import { LISTENING } from "../../../base/log.ts";
+import { LISTENING } from "../../../base/monitoring/log.ts";
+import { splitHostPort } from "../../../base/network/host_port.ts";
 import { eventuallyMatches } from "../../harness/cluster.ts";
 import {
   ANN,

@@ -7,7 +7,7 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import GRPC_WEB from "npm:grpc-web@2.1.1/index.js" with { type: "text" };
-import { encode, Reader } from "../../../base/protobuf.ts";
+import { encode, Reader } from "../../../base/encoding/protobuf.ts";
 import { type Client, connect } from "../../../client/client.ts";
 import { KEY_VALUE_GET } from "../../../proto/generated/kvstore_client.ts";
 import { TestCluster } from "../../harness/cluster.ts";

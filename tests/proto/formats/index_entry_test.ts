@@ -5,8 +5,8 @@ import fc from "fast-check";
 import "../../harness/seed.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { allSteps } from "../../../base/scheduler.ts";
-import { UNMETERED } from "../../../base/work.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
+import { UNMETERED } from "../../../base/resources/work.ts";
 import {
   encodeQueryValue,
   hasNull,

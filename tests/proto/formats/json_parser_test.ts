@@ -1,7 +1,7 @@
 import { assertEquals, assertGreater } from "@std/assert";
 import fc from "fast-check";
-import { allSteps } from "../../../base/scheduler.ts";
-import { stepsOf, UNMETERED } from "../../../base/work.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
+import { stepsOf, UNMETERED } from "../../../base/resources/work.ts";
 import { parseInSteps } from "../../../proto/formats/json_parser.ts";
 import "../../harness/seed.ts";
 

@@ -1,7 +1,7 @@
 import { assertEquals, assertLess } from "@std/assert";
 import fc from "fast-check";
-import { allSteps } from "../../../base/scheduler.ts";
-import { type Meter, UNMETERED } from "../../../base/work.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
+import { type Meter, UNMETERED } from "../../../base/resources/work.ts";
 import {
   type IndexShape,
   rulesOf,

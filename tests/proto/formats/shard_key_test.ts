@@ -1,5 +1,5 @@
 import { assert, assertEquals } from "@std/assert";
-import { toLatin1 } from "../../../base/latin1.ts";
+import { toLatin1 } from "../../../base/encoding/latin1.ts";
 import {
   shardKeyOf,
   shardKeyOfRange,

@@ -1,5 +1,5 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { fromLatin1 } from "../../../base/latin1.ts";
+import { fromLatin1 } from "../../../base/encoding/latin1.ts";
 import { bookkeepingKey } from "../../../proto/formats/bookkeeping.ts";
 import { shardOf } from "../../../proto/formats/shard_key.ts";
 import {

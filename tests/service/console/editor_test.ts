@@ -4,7 +4,7 @@ import { serialize } from "node:v8";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import "../../harness/seed.ts";
-import { toLatin1 } from "../../../base/latin1.ts";
+import { toLatin1 } from "../../../base/encoding/latin1.ts";
 import {
   diffLines,
   editable,

@@ -3,7 +3,7 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import "../../harness/seed.ts";
-import { toLatin1 } from "../../../base/latin1.ts";
+import { toLatin1 } from "../../../base/encoding/latin1.ts";
 import {
   decodeExtendedJson,
   encodeExtendedJson,

@@ -1,8 +1,8 @@
 /** The console's search without an index, on lists that a test controls. */
 
 import { assert, assertEquals, assertLessOrEqual } from "@std/assert";
+import { fromLatin1 } from "../../../base/encoding/latin1.ts";
 import { DkvError } from "../../../base/errors.ts";
-import { fromLatin1 } from "../../../base/latin1.ts";
 import { Entry } from "../../../client/calls/result.ts";
 import {
   MATCHES_BYTES_MAX,

@@ -1,5 +1,5 @@
 import { assertEquals, assertThrows } from "@std/assert";
-import { encode } from "../../../base/protobuf.ts";
+import { encode } from "../../../base/encoding/protobuf.ts";
 import { writeAtomicWrite } from "../../../proto/generated/kvconnect.ts";
 import {
   RequestError,

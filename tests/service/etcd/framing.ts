@@ -8,10 +8,10 @@
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { unescape } from "node:querystring";
-import { Budget } from "../../../base/budget.ts";
 import { headerOf } from "../../../base/http2/headers.ts";
 import type { Headers as HeaderPairs } from "../../../base/http2/hpack.ts";
 import { PREFIX_BYTES } from "../../../base/http2/message_reader.ts";
+import { Budget } from "../../../base/resources/budget.ts";
 import { FileDescriptors } from "../../../service/server/file_descriptors.ts";
 import { Upstream } from "../../../service/server/upstream.ts";
 import { openSocket, prefixed } from "../../harness/raw_http2.ts";

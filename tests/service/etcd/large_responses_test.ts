@@ -4,10 +4,10 @@ import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import "../../harness/seed.ts";
 import { Buffer } from "node:buffer";
-import { joinBytes, lengthOf, piecesOf } from "../../../base/bytes.ts";
-import { encode } from "../../../base/protobuf.ts";
-import { allSteps } from "../../../base/scheduler.ts";
-import { StepTimer } from "../../../base/step_timer.ts";
+import { joinBytes, lengthOf, piecesOf } from "../../../base/encoding/bytes.ts";
+import { encode } from "../../../base/encoding/protobuf.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
+import { StepTimer } from "../../../base/resources/step_timer.ts";
 import * as etcd from "../../../proto/generated/etcd.ts";
 import {
   EMPTY_WATCH_RESPONSE,

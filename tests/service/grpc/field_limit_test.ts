@@ -2,9 +2,9 @@
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { Buffer } from "node:buffer";
+import { encode, Reader } from "../../../base/encoding/protobuf.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { encode, Reader } from "../../../base/protobuf.ts";
 import {
   readTransactRequest,
   writeTransactRequest,

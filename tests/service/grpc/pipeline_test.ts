@@ -6,7 +6,7 @@ import { assert, assertEquals } from "@std/assert";
 import { EventEmitter } from "node:events";
 import { setImmediate } from "node:timers";
 import type { EncodedResponse } from "../../../service/server/call.ts";
-import { borrow } from "../../../base/buffer_pool.ts";
+import { borrow } from "../../../base/resources/buffer_pool.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import type {

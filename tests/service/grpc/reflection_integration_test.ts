@@ -5,8 +5,8 @@
 
 import { assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
+import { encode, Reader } from "../../../base/encoding/protobuf.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { encode, Reader } from "../../../base/protobuf.ts";
 import { readFile } from "../../../proto/generated/descriptor_names.ts";
 import {
   readServerReflectionResponse,

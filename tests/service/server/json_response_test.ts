@@ -4,7 +4,7 @@ import { assertEquals, assertGreater, assertLess } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { headerOf } from "../../../base/http2/headers.ts";
 import { LIMITS, MIB } from "../../../base/limits.ts";
-import { NodeResources } from "../../../base/resources.ts";
+import { NodeResources } from "../../../base/resources/resources.ts";
 import type { Sender } from "../../../service/server/call.ts";
 import type { JsonWriterOptions } from "../../../service/server/json_response.ts";
 import { imported, needs } from "../../harness/needs.ts";

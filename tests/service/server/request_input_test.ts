@@ -2,9 +2,9 @@ import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import "../../harness/seed.ts";
 import { crc32 } from "node:zlib";
-import { borrow, giveBack } from "../../../base/buffer_pool.ts";
-import { joinBytes } from "../../../base/bytes.ts";
+import { joinBytes } from "../../../base/encoding/bytes.ts";
 import { MessageReader, prefixOf } from "../../../base/http2/message_reader.ts";
+import { borrow, giveBack } from "../../../base/resources/buffer_pool.ts";
 import { RequestQueue } from "../../../service/server/request_input.ts";
 
 Deno.test("request queue: small and large messages stay intact and in order while buffers are reused", () => {

@@ -3,8 +3,8 @@
 import { assert, assertEquals } from "@std/assert";
 import { EventEmitter } from "node:events";
 import { gzipSync } from "node:zlib";
-import { Scheduler } from "../../../base/scheduler.ts";
-import { NodeResources } from "../../../base/resources.ts";
+import { Scheduler } from "../../../base/resources/scheduler.ts";
+import { NodeResources } from "../../../base/resources/resources.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { CallStatistics } from "../../../service/server/call_statistics.ts";

@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
-import { Budget } from "../../../base/budget.ts";
 import { LIMITS } from "../../../base/limits.ts";
+import { Budget } from "../../../base/resources/budget.ts";
 import { Uploads } from "../../../service/server/uploads.ts";
 
 const { initialWindowBytes: SMALL, wideWindowBytes: WIDE } = LIMITS;

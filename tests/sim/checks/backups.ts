@@ -8,7 +8,7 @@
  * @module
  */
 
-import { joinBytes } from "../../../base/bytes.ts";
+import { joinBytes } from "../../../base/encoding/bytes.ts";
 import type { BackupFrame } from "../../../cluster/backup/frame.ts";
 import { openBackup } from "../../../cluster/backup/open.ts";
 import { fullSection } from "../../../cluster/backup/section.ts";

@@ -7,7 +7,7 @@
  */
 
 import { assert } from "../../../base/errors.ts";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import type { PageRows } from "../../../store/lsm/page_file.ts";
 import type { Cluster } from "../cluster.ts";
 import { must } from "../violation.ts";

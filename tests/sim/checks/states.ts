@@ -6,7 +6,7 @@
  * @module
  */
 
-import { compareBytes } from "../../../base/byte_order.ts";
+import { compareBytes } from "../../../base/encoding/byte_order.ts";
 import { DkvError } from "../../../base/errors.ts";
 import type { Group } from "../../../cluster/group/group.ts";
 import type { Store } from "../../../store.ts";

@@ -6,7 +6,7 @@
  * @module
  */
 
-import { NO_BYTES, Reader } from "../../../base/protobuf.ts";
+import { NO_BYTES, Reader } from "../../../base/encoding/protobuf.ts";
 import { statusOf } from "../../../cluster/status.ts";
 import {
   type NodeRow,

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { joinBytes } from "../../../base/bytes.ts";
+import { joinBytes } from "../../../base/encoding/bytes.ts";
 import { hasCode } from "../../../base/errors.ts";
 import { Archive, archiveFiles } from "../../../cluster/backup/archive.ts";
 import { encodeMark } from "../../../cluster/backup/changes_file.ts";

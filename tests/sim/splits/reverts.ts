@@ -5,7 +5,7 @@
  * @module
  */
 
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import type { ReadCaller, ReadGate } from "../../../cluster/group/read_gate.ts";
 import type { ShardRange } from "../../../proto/formats/shard_layout.ts";
 import type { DiffPage } from "../../../store/reads/history.ts";

@@ -12,9 +12,9 @@
 import { assert, assertEquals } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { toLatin1 } from "../../../base/latin1.ts";
-import { allSteps } from "../../../base/scheduler.ts";
-import { stepsOf } from "../../../base/work.ts";
+import { toLatin1 } from "../../../base/encoding/latin1.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
+import { stepsOf } from "../../../base/resources/work.ts";
 import type * as api from "../../../proto/generated/kvstore.ts";
 import { EMPTY_STATE, type Result, type Store } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";

@@ -5,7 +5,7 @@
 
 import { assertEquals, assertGreater } from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { EMPTY_STATE, type Rows } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
 import { query } from "../../../store/operations/read_only_transaction.ts";

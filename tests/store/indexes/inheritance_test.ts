@@ -3,7 +3,7 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
 import type { Index } from "../../../proto/generated/kvstore.ts";
 import { EMPTY_STATE } from "../../../store.ts";

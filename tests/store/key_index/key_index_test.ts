@@ -1,6 +1,6 @@
 import { assert, assertEquals, assertLess } from "@std/assert";
-import { toLatin1 } from "../../../base/latin1.ts";
-import { allSteps } from "../../../base/scheduler.ts";
+import { toLatin1 } from "../../../base/encoding/latin1.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { KeyIndex } from "../../../store/key_index/key_index.ts";
 import type { Store } from "../../../store.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";

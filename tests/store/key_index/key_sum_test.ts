@@ -1,5 +1,5 @@
 import { assertEquals, assertGreater, assertMatch } from "@std/assert";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { bookkeepingKey } from "../../../proto/formats/bookkeeping.ts";
 import { leaseOfDeadline } from "../../../proto/formats/deadline.ts";
 import { KINDS } from "../../../store/key_index/derived_keys.ts";

@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
-import { toLatin1 } from "../../../base/latin1.ts";
-import { allSteps } from "../../../base/scheduler.ts";
-import { StepTimer } from "../../../base/step_timer.ts";
+import { toLatin1 } from "../../../base/encoding/latin1.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
+import { StepTimer } from "../../../base/resources/step_timer.ts";
 import type { KeySpan } from "../../../store/lsm/layer.ts";
 import { IndexMemory } from "../../../store/lsm/memory.ts";
 import { PageFile } from "../../../store/lsm/page_file.ts";

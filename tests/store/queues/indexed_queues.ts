@@ -5,7 +5,7 @@
  * @module
  */
 
-import { NO_BYTES } from "../../../base/protobuf.ts";
+import { NO_BYTES } from "../../../base/encoding/protobuf.ts";
 import { Digest } from "../../../store/digest.ts";
 import { StoreLoader } from "../../../store/store_loader.ts";
 import { StepBudget } from "../../../store/step_budget.ts";

@@ -6,8 +6,8 @@
  */
 
 import { assertEquals } from "@std/assert";
-import { latin1At } from "../../../base/latin1.ts";
-import { NO_BYTES } from "../../../base/protobuf.ts";
+import { latin1At } from "../../../base/encoding/latin1.ts";
+import { NO_BYTES } from "../../../base/encoding/protobuf.ts";
 import type { MessageRow } from "../../../proto/generated/entry.ts";
 import type { FakeMessageRows } from "../fake_message_rows.ts";
 

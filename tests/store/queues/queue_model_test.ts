@@ -1,8 +1,8 @@
 /** Examples of what the random runs of `queue_random_test.ts` leave out, or seldom reach. */
 
 import { assertEquals, assertLess, assertThrows } from "@std/assert";
-import { BUILT_IN_ZONES } from "../../../base/built_in_zones.ts";
-import { CronSchedule } from "../../../base/cron.ts";
+import { BUILT_IN_ZONES } from "../../../base/time/built_in_zones.ts";
+import { CronSchedule } from "../../../base/time/cron.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { denoKvQueuePath } from "../../../proto/formats/queue_path.ts";

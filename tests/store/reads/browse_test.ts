@@ -1,5 +1,5 @@
 import { assertEquals } from "@std/assert";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { browse, findLocks } from "../../../store/reads/browse.ts";
 import { View } from "../../../store/reads/view.ts";
 import { wrap } from "../../costs/counters.ts";

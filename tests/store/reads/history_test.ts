@@ -1,7 +1,7 @@
 /** The cost of a diff. `tests/service/history_e2e_test.ts` compares its results with a model. */
 
 import { assertEquals } from "@std/assert";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { leaseOfDeadline } from "../../../proto/formats/deadline.ts";
 import { EMPTY_STATE } from "../../../store.ts";
 import { type Key, rangeOf } from "../../../store/range.ts";

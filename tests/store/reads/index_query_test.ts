@@ -11,8 +11,8 @@ import fc from "fast-check";
 import "../../harness/seed.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { allSteps, type Steps } from "../../../base/scheduler.ts";
-import { stepsOf } from "../../../base/work.ts";
+import { allSteps, type Steps } from "../../../base/resources/scheduler.ts";
+import { stepsOf } from "../../../base/resources/work.ts";
 import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
 import { IndexSelection } from "../../../proto/formats/index_selection.ts";
 import type {

@@ -1,6 +1,6 @@
 import { assert, assertEquals } from "@std/assert";
-import { allSteps } from "../../../base/scheduler.ts";
-import { KEYS_PER_STEP } from "../../../base/work.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
+import { KEYS_PER_STEP } from "../../../base/resources/work.ts";
 import { LeaseView } from "../../../store/reads/lease_view.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
 import { applyEntry, del, grant, put } from "../requests.ts";

@@ -6,7 +6,7 @@ import type { Request } from "../../../store/command.ts";
 import type { Operation } from "../../../proto/generated/kvstore.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { RowRemoval } from "../../../cluster/group/compaction.ts";
 import {
   rangeOf,

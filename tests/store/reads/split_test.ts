@@ -3,10 +3,10 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import "../../harness/seed.ts";
-import { Budget } from "../../../base/budget.ts";
+import { Budget } from "../../../base/resources/budget.ts";
 import { DkvError } from "../../../base/errors.ts";
-import { allSteps } from "../../../base/scheduler.ts";
-import { KEYS_PER_STEP } from "../../../base/work.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
+import { KEYS_PER_STEP } from "../../../base/resources/work.ts";
 import {
   INITIAL_WIDTH,
   positionOfLatin1,

@@ -1,6 +1,6 @@
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
-import { allSteps } from "../../../base/scheduler.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import type { Store } from "../../../store.ts";
 import { scanTenants } from "../../../store/reads/tenant_scan.ts";
 import { View } from "../../../store/reads/view.ts";
