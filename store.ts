@@ -8,11 +8,12 @@
  * ```text
  *   #beginEntry                  advances the clocks, and ends the keys and leases that are due
  *   #applyCommands               takes the entry's commands one by one. For the put:
- *     store/sessions.ts          gives a retry the result of its first attempt
+ *     store/sessions/sessions.ts          gives a retry the result of its first attempt
  *     #applyCommand              checks the shard, and the permissions (`store/authorization.ts`)
  *     store/operations/put.ts    checks the budget and the unique indexes, before any change
  *     store/keys.ts              changes the key with its index entries, and notes the event
- *     store/mvcc.ts              appends the version to the rows, and adds it to the key index
+ *     store/versions/mvcc.ts              appends the version to the rows, and adds it to the key
+ *     index
  *   #endEntry                    hands out the messages of queues, and updates the state's hash
  * ```
  *
@@ -26,7 +27,8 @@
  *   refusalOf                    checks the permissions (`store/authorization.ts`)
  *   ownership.checkShard         refuses the key of another shard
  *   keys.get                     hides an unfinished command (`store/reads/visible_keys.ts`)
- *     store/mvcc.ts              finds the version in the key index, and reads the value's row
+ *     store/versions/mvcc.ts              finds the version in the key index, and reads the value's
+ *     row
  * ```
  *
  * @module
@@ -38,39 +40,43 @@ import { hasVersion14 } from "./base/version.ts";
 import { WORK } from "./base/resources/work.ts";
 import type { WriteId } from "./proto/generated/kvstore.ts";
 import { refusalOf, usesData } from "./store/authorization.ts";
-import type { Caller } from "./store/caller.ts";
-import { type CatalogueReader, DEFAULT } from "./store/catalogue.ts";
+import type { Caller } from "./store/users/caller.ts";
+import { type CatalogueReader, DEFAULT } from "./store/catalogue/catalogue.ts";
 import type { Command, CommandBatch } from "./proto/generated/entry.ts";
 import {
   AWAITS_EXPIRY,
   isProvisional,
   POSTPONED,
-} from "./store/command_budget.ts";
-import type { Compactor } from "./store/compactor.ts";
+} from "./store/budgets/command_budget.ts";
+import type { Compactor } from "./store/deletes/compactor.ts";
 import { stepBefore } from "./store/eras.ts";
-import type { EventHistory } from "./store/event_history.ts";
-import type { Expiry } from "./store/expiry.ts";
-import type { Footprint } from "./store/footprint.ts";
+import type { EventHistory } from "./store/watches/event_history.ts";
+import type { Expiry } from "./store/deletes/expiry.ts";
+import type { Footprint } from "./store/users/footprint.ts";
 import type { KeyIndex } from "./store/key_index/key_index.ts";
-import type { KeyHistory } from "./store/key_history.ts";
-import type { Leases } from "./store/leases.ts";
-import type { WatchEvent } from "./store/mvcc.ts";
+import type { KeyHistory } from "./store/versions/key_history.ts";
+import type { Leases } from "./store/deadlines/leases.ts";
+import type { WatchEvent } from "./store/versions/mvcc.ts";
 import type { CommandContext } from "./store/operations/definition.ts";
 import { commandOf } from "./store/operations/table.ts";
 import type { Ownership } from "./store/ownership.ts";
-import { andThen, isSteps, type MaybeSteps } from "./store/maybe_steps.ts";
-import type { StepBudget } from "./store/step_budget.ts";
+import {
+  andThen,
+  isSteps,
+  type MaybeSteps,
+} from "./store/budgets/maybe_steps.ts";
+import type { StepBudget } from "./store/budgets/step_budget.ts";
 import type { StoreParts } from "./store/parts.ts";
 import type { StoreLimits } from "./store/limits.ts";
 import type { QueueReader } from "./store/queues/reader.ts";
 import type { Queues } from "./store/queues/queues.ts";
-import { RecentHashes } from "./store/recent_hashes.ts";
-import type { Renewals } from "./store/renewals.ts";
+import { RecentHashes } from "./store/verification/recent_hashes.ts";
+import type { Renewals } from "./store/deadlines/renewals.ts";
 import {
   replacedError,
   type Restore,
   restoringError,
-} from "./store/restore.ts";
+} from "./store/restore/restore.ts";
 import { refusalOfLongKey } from "./store/key_limit.ts";
 import {
   type ErrorResult,
@@ -81,9 +87,9 @@ import {
 import type { Rows, StoreState } from "./store/rows.ts";
 import type { IndexReader } from "./store/indexes/index_reader.ts";
 import type { IndexWork } from "./store/indexes/lifecycle.ts";
-import type { Sessions } from "./store/sessions.ts";
+import type { Sessions } from "./store/sessions/sessions.ts";
 import type { LogPosition, Request } from "./store/command.ts";
-import type { DatabaseUsers, UserDirectory } from "./store/users.ts";
+import type { DatabaseUsers, UserDirectory } from "./store/users/users.ts";
 import type {
   VisibleKeyReader,
   VisibleKeys,
@@ -93,8 +99,8 @@ import { Timers } from "./store/timers.ts";
 import { Usage } from "./store/usage.ts";
 
 export type { StoreLimits, WatchEvent };
-export type { HistoryOptions } from "./store/event_history.ts";
-export type { ListOptions, ListPage } from "./store/mvcc.ts";
+export type { HistoryOptions } from "./store/watches/event_history.ts";
+export type { ListOptions, ListPage } from "./store/versions/mvcc.ts";
 export type { OperationResult, Result } from "./store/result.ts";
 export { EMPTY_STATE } from "./store/rows.ts";
 export type { Rows, StoreState } from "./store/rows.ts";
@@ -536,8 +542,8 @@ export class Store {
   }
 
   /**
-   * Runs a command while expired keys await their delete (`store/expiry.ts`). The command must get
-   * the same result as if they were gone already:
+   * Runs a command while expired keys await their delete (`store/deletes/expiry.ts`). The command
+   * must get the same result as if they were gone already:
    *
    * 1. Delete the expired keys of its footprint. If there are too many, the command doesn't run
    *    now, and its node proposes it again.

@@ -13,9 +13,9 @@ import {
   readRole,
   type UserRow,
 } from "../proto/generated/entry.ts";
-import { DEFAULT } from "../store/catalogue.ts";
+import { DEFAULT } from "../store/catalogue/catalogue.ts";
 import { decodeRow } from "../store/decode_row.ts";
-import { rangeOfPermission } from "../store/privileges.ts";
+import { rangeOfPermission } from "../store/users/privileges.ts";
 import { shellWord } from "./terminal.ts";
 
 export interface GrantOptions {

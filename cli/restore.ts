@@ -26,9 +26,9 @@ import {
   revisionAfter,
 } from "../cluster/backup/restore.ts";
 import { readUser, writeRestoreStep } from "../proto/generated/entry.ts";
-import { DEFAULT } from "../store/catalogue.ts";
+import { DEFAULT } from "../store/catalogue/catalogue.ts";
 import { decodeRow } from "../store/decode_row.ts";
-import { ROOT_USER } from "../store/users.ts";
+import { ROOT_USER } from "../store/users/users.ts";
 import { scratchDirectory, seekable } from "./backup.ts";
 import { CLIENT_FLAGS, connect } from "./connection.ts";
 import { UsageError } from "./exit.ts";

@@ -26,7 +26,7 @@ import {
   type GroupPlacement,
   type HostId,
   isMoving,
-} from "../store/catalogue.ts";
+} from "../store/catalogue/catalogue.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
 import { Downtimes } from "./downtimes.ts";
 import { loadsOf, trafficOf } from "./placement/load.ts";

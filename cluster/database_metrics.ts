@@ -19,8 +19,8 @@ import {
   DEFAULT,
   type GroupId,
   type GroupPlacement,
-} from "../store/catalogue.ts";
-import { recentSplitError } from "../store/catalogue_splits.ts";
+} from "../store/catalogue/catalogue.ts";
+import { recentSplitError } from "../store/catalogue/catalogue_splits.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import type { GroupHistory } from "../proto/generated/peer.ts";
 import { extentOf } from "./replica_counts.ts";

@@ -15,8 +15,8 @@ import type {
   MemberId,
   Term,
 } from "../replicate/message.ts";
-import type { CatalogueReader } from "../store/catalogue.ts";
-import type { UserDirectory } from "../store/users.ts";
+import type { CatalogueReader } from "../store/catalogue/catalogue.ts";
+import type { UserDirectory } from "../store/users/users.ts";
 import type { Group } from "./group/group.ts";
 import type { JoinRequest } from "./group/join.ts";
 import type { ReadCallback } from "./group/pending_reads.ts";

@@ -9,7 +9,7 @@
  * @module
  */
 
-import type { HostId } from "../store/catalogue.ts";
+import type { HostId } from "../store/catalogue/catalogue.ts";
 
 export class Downtimes {
   #downMs = new Map<HostId, number>();

@@ -19,7 +19,7 @@ import type { Logger } from "../base/monitoring/log.ts";
 import type { Readiness } from "../base/monitoring/readiness.ts";
 import type { Clock } from "../base/time/clock.ts";
 import type { Configuration, Index, MemberId } from "../replicate/message.ts";
-import type { GroupId } from "../store/catalogue.ts";
+import type { GroupId } from "../store/catalogue/catalogue.ts";
 import type { ReadCallback } from "./group/pending_reads.ts";
 import type { StateVerdict } from "./group/state_check.ts";
 import { nodeOfMember } from "./peer/identity.ts";

@@ -39,9 +39,9 @@ import type {
   Message,
   Term,
 } from "../replicate/message.ts";
-import type { GroupId } from "../store/catalogue.ts";
+import type { GroupId } from "../store/catalogue/catalogue.ts";
 import type { InitialShard } from "../store/ownership.ts";
-import type { StepLimits } from "../store/step_budget.ts";
+import type { StepLimits } from "../store/budgets/step_budget.ts";
 import type { Handover } from "../store/rows.ts";
 
 /**

@@ -23,7 +23,7 @@ import type { JobOptions, Scheduler } from "../base/resources/scheduler.ts";
 import type { Cancel } from "../base/time/clock.ts";
 import type { Load } from "../proto/generated/peer.ts";
 import type { Store } from "../store.ts";
-import type { GroupId, HostId } from "../store/catalogue.ts";
+import type { GroupId, HostId } from "../store/catalogue/catalogue.ts";
 import { corruptError } from "./disk/errors.ts";
 import type { HostedReplica } from "./hosted_replica.ts";
 import { nodeOfMember } from "./peer/identity.ts";

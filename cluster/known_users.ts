@@ -14,11 +14,11 @@
  */
 
 import { LIMITS } from "../base/limits.ts";
-import { type Caller, isRootCertificate } from "../store/caller.ts";
-import { DEFAULT } from "../store/catalogue.ts";
-import type { Privileges } from "../store/privileges.ts";
+import { DEFAULT } from "../store/catalogue/catalogue.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
-import type { UserDirectory } from "../store/users.ts";
+import { type Caller, isRootCertificate } from "../store/users/caller.ts";
+import type { Privileges } from "../store/users/privileges.ts";
+import type { UserDirectory } from "../store/users/users.ts";
 import type { ReadCallback } from "./group/pending_reads.ts";
 
 /** How often the node makes a linearizable read of `default`, while authentication is enabled. */

@@ -24,9 +24,9 @@ import type {
   Message,
   Term,
 } from "../replicate/message.ts";
-import type { GroupId, HostId } from "../store/catalogue.ts";
+import type { GroupId, HostId } from "../store/catalogue/catalogue.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
-import type { LargestShardKey } from "../store/shard_key_sizes.ts";
+import type { LargestShardKey } from "../store/splits/shard_key_sizes.ts";
 import type { KeyChecks } from "./key_checks.ts";
 import type { Redundancy, ReplicaReport } from "./placement/redundancy.ts";
 import { loadsOf, type Traffic, trafficOf } from "./placement/load.ts";

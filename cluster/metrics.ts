@@ -25,7 +25,11 @@ import {
 import type { DiskTimes } from "./disk/data_directory.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import type { ZoneLoss } from "../proto/generated/kvstore.ts";
-import { DEFAULT, type GroupId, type HostId } from "../store/catalogue.ts";
+import {
+  DEFAULT,
+  type GroupId,
+  type HostId,
+} from "../store/catalogue/catalogue.ts";
 import { addContents } from "../store/key_index/key_census.ts";
 import type { NodeMemory } from "./node_memory.ts";
 import { type LedKeys, writeQueueMetrics } from "./queue_metrics.ts";

@@ -20,7 +20,7 @@ import {
   type GroupId,
   type GroupPlacement,
   isMoving,
-} from "../store/catalogue.ts";
+} from "../store/catalogue/catalogue.ts";
 import type { ReadCallback } from "./group/pending_reads.ts";
 import { placementChange } from "./placement/placement.ts";
 

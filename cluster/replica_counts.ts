@@ -10,7 +10,7 @@ import type { HistoryExtent } from "../proto/generated/kvstore.ts";
 import { startOfHistory } from "./group/compaction.ts";
 import type { Store } from "../store.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
-import type { LargestShardKey } from "../store/shard_key_sizes.ts";
+import type { LargestShardKey } from "../store/splits/shard_key_sizes.ts";
 import type { SqliteRows } from "./disk/sqlite.ts";
 
 export interface ReplicaCountsOptions {

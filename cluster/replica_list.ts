@@ -12,7 +12,7 @@ import {
   type CatalogueReader,
   epochOf,
   type GroupId,
-} from "../store/catalogue.ts";
+} from "../store/catalogue/catalogue.ts";
 import type { PlacedReplica } from "../proto/generated/entry.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import type { DiskSteps } from "./disk/disk_steps.ts";

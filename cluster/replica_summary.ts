@@ -15,7 +15,7 @@ import type {
   MemberId,
   Term,
 } from "../replicate/message.ts";
-import { DEFAULT, type GroupId } from "../store/catalogue.ts";
+import { DEFAULT, type GroupId } from "../store/catalogue/catalogue.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
 import type { Group } from "./group/group.ts";
 

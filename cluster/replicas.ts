@@ -46,7 +46,7 @@ import {
   epochOf,
   type GroupId,
   type GroupPlacement,
-} from "../store/catalogue.ts";
+} from "../store/catalogue/catalogue.ts";
 import type { PlacedReplica } from "../proto/generated/entry.ts";
 import { StoreLoader } from "../store/store_loader.ts";
 import {

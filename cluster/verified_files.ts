@@ -5,7 +5,7 @@
  */
 
 import type { Scheduler } from "../base/resources/scheduler.ts";
-import { DEFAULT } from "../store/catalogue.ts";
+import { DEFAULT } from "../store/catalogue/catalogue.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { translateError } from "./disk/errors.ts";
 import type { HostedReplica } from "./hosted_replica.ts";

@@ -1,7 +1,7 @@
 #!/bin/bash
 # etcd's client for Go 3.5.30 resumes a watch that has had no event at the revision of its creation, not after
 # it. So after a reconnect, `etcdctl watch` prints a put that was made before the watch began. dkv keeps that
-# put available after its own compactions: see `hasChangesFrom` in store/event_history.ts.
+# put available after its own compactions: see `hasChangesFrom` in store/watches/event_history.ts.
 #
 # Seen, for a watch that began between the two puts: PUT a before PUT a after
 set -eu

@@ -23,8 +23,8 @@ import {
   DEFAULT,
   type GroupPlacement,
   isMoving,
-} from "../store/catalogue.ts";
-import { groupToCut, hasCut } from "../store/catalogue_splits.ts";
+} from "../store/catalogue/catalogue.ts";
+import { groupToCut, hasCut } from "../store/catalogue/catalogue_splits.ts";
 import { addContents, type Contents } from "../store/key_index/key_census.ts";
 import type {
   ChangeDatabasesRequest,
@@ -61,12 +61,12 @@ import {
   adviceText,
   type SplitAdvice,
 } from "../cluster/placement/split_advice.ts";
-import { recentSplitError } from "../store/catalogue_splits.ts";
+import { recentSplitError } from "../store/catalogue/catalogue_splits.ts";
 import { printableKey } from "../store/validate.ts";
-import { type Caller, TRUSTED } from "../store/caller.ts";
-import type { Privileges } from "../store/privileges.ts";
+import { type Caller, TRUSTED } from "../store/users/caller.ts";
+import type { Privileges } from "../store/users/privileges.ts";
 import { NO_OP, type Request } from "../store/command.ts";
-import type { Access, Footprint } from "../store/footprint.ts";
+import type { Access, Footprint } from "../store/users/footprint.ts";
 import { commandOf } from "../store/operations/table.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
 import { extentOf } from "../cluster/replica_counts.ts";
@@ -76,7 +76,7 @@ import type { WriteWaiter } from "../cluster/group/proposals.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
 import type { Store } from "../store.ts";
 import { expectResult, isErrorResult, type Result } from "../store/result.ts";
-import type { UserDirectory } from "../store/users.ts";
+import type { UserDirectory } from "../store/users/users.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 import {
   type ChangeLimits,
@@ -615,7 +615,8 @@ export class AdminService {
   /**
    * Resolves when the catalogue has changed. The groups of a new database then elect their leaders.
    *
-   * @throws {DkvError} the errors of `store/catalogue.ts`; MEMBERSHIP_REFUSED if a node to drain
+   * @throws {DkvError} the errors of `store/catalogue/catalogue.ts`; MEMBERSHIP_REFUSED if a node
+   * to drain
    *   isn't a member; UPGRADE_REQUIRED for a change of the replicas below cluster version 14
    */
   async changeDatabases(
@@ -712,7 +713,7 @@ export class AdminService {
   }
 
   /**
-   * Runs a step of a restore in the group `default`: see `store/restore.ts`.
+   * Runs a step of a restore in the group `default`: see `store/restore/restore.ts`.
    *
    * @throws {DkvError} RESTORE_REFUSED, and the errors of creating a database
    */

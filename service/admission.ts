@@ -10,14 +10,14 @@ import {
   type Caller,
   isRootCertificate,
   isUnverified,
-} from "../store/caller.ts";
+} from "../store/users/caller.ts";
 import type { Request } from "../store/command.ts";
 import type { WriteId } from "../proto/generated/kvstore.ts";
-import type { Footprint } from "../store/footprint.ts";
+import type { Footprint } from "../store/users/footprint.ts";
 import { DkvError } from "../base/errors.ts";
 import { usesData } from "../store/authorization.ts";
-import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
-import { restoringError, SUPERSEDED } from "../store/restore.ts";
+import { type CatalogueReader, DEFAULT } from "../store/catalogue/catalogue.ts";
+import { restoringError, SUPERSEDED } from "../store/restore/restore.ts";
 import { rangeOf } from "../store/range.ts";
 import {
   type ErrorResult,
@@ -36,7 +36,7 @@ import {
   atOnce,
   isSteps,
   type MaybeSteps,
-} from "../store/maybe_steps.ts";
+} from "../store/budgets/maybe_steps.ts";
 import type { ReadCallback } from "../cluster/group/pending_reads.ts";
 import type { ReadAdmission } from "../cluster/group/read_gate.ts";
 import { wrongShardText } from "./wrong_shard.ts";

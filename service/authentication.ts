@@ -37,8 +37,8 @@ import {
 import { Budget } from "../base/resources/budget.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import { ANONYMOUS, type Caller, unverified } from "../store/caller.ts";
-import type { UserDirectory } from "../store/users.ts";
+import { ANONYMOUS, type Caller, unverified } from "../store/users/caller.ts";
+import type { UserDirectory } from "../store/users/users.ts";
 import type { Subject } from "../base/tls/subject.ts";
 import type { Audit, AuditEvent } from "./audit.ts";
 import { fromName, toName } from "./names.ts";

@@ -39,7 +39,7 @@ import {
   type GroupId,
   type GroupPlacement,
   type HostId,
-} from "../store/catalogue.ts";
+} from "../store/catalogue/catalogue.ts";
 import type { AdminService } from "./admin_service.ts";
 import type { CallOptions } from "./admission.ts";
 import type { Credentials } from "./authentication.ts";

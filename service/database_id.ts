@@ -11,8 +11,8 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { type Database, DEFAULT } from "../store/catalogue.ts";
-import { replacedError } from "../store/restore.ts";
+import { type Database, DEFAULT } from "../store/catalogue/catalogue.ts";
+import { replacedError } from "../store/restore/restore.ts";
 import type { StoreState } from "../store/rows.ts";
 
 /** The id of a database other than `default`. Ids of groups are never used again. */

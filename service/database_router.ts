@@ -21,7 +21,7 @@ import {
   epochOf,
   type GroupId,
   type HostId,
-} from "../store/catalogue.ts";
+} from "../store/catalogue/catalogue.ts";
 import type { PlacedReplica } from "../proto/generated/entry.ts";
 import {
   INITIAL_WIDTH,
@@ -29,7 +29,7 @@ import {
   rangeOfShard,
   type ShardName,
 } from "../proto/formats/shard_layout.ts";
-import { layoutOfDatabase } from "../store/catalogue_splits.ts";
+import { layoutOfDatabase } from "../store/catalogue/catalogue_splits.ts";
 import { idOfDatabase, refusalOfDatabaseId } from "./database_id.ts";
 import type { Readiness } from "../base/monitoring/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";

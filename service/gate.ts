@@ -19,8 +19,8 @@ import {
 } from "../cluster/group/read_gate.ts";
 import { layoutOf, rangeOfShard } from "../proto/formats/shard_layout.ts";
 import type { StoredDatabase } from "../proto/generated/entry.ts";
-import { TRUSTED } from "../store/caller.ts";
-import type { Footprint } from "../store/footprint.ts";
+import { TRUSTED } from "../store/users/caller.ts";
+import type { Footprint } from "../store/users/footprint.ts";
 
 /** Clients wait a second for the status of a node. */
 const SHARED_WAIT_MS = 800;

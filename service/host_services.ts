@@ -24,7 +24,7 @@ import { ReplicaReader } from "./replica_reader.ts";
 import { RequestBuckets } from "./request_buckets.ts";
 import type { Space } from "./space.ts";
 import type { RequestSampler } from "./top.ts";
-import { DEFAULT } from "../store/catalogue.ts";
+import { DEFAULT } from "../store/catalogue/catalogue.ts";
 import type { PeerAddresses } from "../cluster/peer_addresses.ts";
 import type { KnownUsers } from "../cluster/known_users.ts";
 import type { NodeMemory } from "../cluster/node_memory.ts";

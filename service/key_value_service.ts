@@ -16,7 +16,7 @@ import {
   findIn,
   type Footprint,
   hasAccess,
-} from "../store/footprint.ts";
+} from "../store/users/footprint.ts";
 import {
   checkRequest,
   commandOf,
@@ -37,7 +37,7 @@ import {
   type CallOptions,
 } from "./admission.ts";
 import { idOfDatabase, idOfDefault } from "./database_id.ts";
-import { DEFAULT } from "../store/catalogue.ts";
+import { DEFAULT } from "../store/catalogue/catalogue.ts";
 import type { Audit } from "./audit.ts";
 import type { DatabaseSampler } from "./top.ts";
 import type { Configuration } from "../replicate/message.ts";
@@ -51,8 +51,8 @@ import {
   resultBytes,
   type ResultOf,
 } from "../store/result.ts";
-import type { Watch, Watchers, WatchOptions } from "../store/watch.ts";
-import { changesCluster } from "../store/restore.ts";
+import type { Watch, Watchers, WatchOptions } from "../store/watches/watch.ts";
+import { changesCluster } from "../store/restore/restore.ts";
 import type { RestoreStep } from "../proto/generated/entry.ts";
 import { hasOneShardKey } from "../store/ownership.ts";
 import {
@@ -490,7 +490,7 @@ export class KeyValueService {
     return mapErrors(await response.catch(failAfterWrite), failAfterWrite);
   }
 
-  /** Loads a part of a backup into a group other than `default`: see `store/restore.ts`. */
+  /** Loads a part of a backup into a group other than `default`: see `store/restore/restore.ts`. */
   async restore(step: RestoreStep, options: CallOptions): Promise<void> {
     const request = { type: "restore", step } as const;
     if (!("id" in step) || changesCluster(step)) {

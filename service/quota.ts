@@ -12,7 +12,10 @@ import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { MemoryRefusal, NodeMemory } from "../cluster/node_memory.ts";
 import { counted } from "../base/encoding/text.ts";
-import { ALARM_TEXT, type CatalogueReader } from "../store/catalogue.ts";
+import {
+  ALARM_TEXT,
+  type CatalogueReader,
+} from "../store/catalogue/catalogue.ts";
 import type { Quota } from "../proto/generated/kvstore.ts";
 import {
   type Access,
@@ -23,7 +26,7 @@ import {
   needsRoom,
   someOf,
   type StoreAccess,
-} from "../store/footprint.ts";
+} from "../store/users/footprint.ts";
 import { KEYS_PER_MESSAGE } from "../store/queues/keys.ts";
 import { isOneKey, type Key } from "../store/range.ts";
 import {

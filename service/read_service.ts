@@ -41,7 +41,7 @@ import {
 import type { Views } from "../cluster/group/views.ts";
 import type { Entry, QueryRequest, Range } from "../proto/generated/kvstore.ts";
 import type { ListPage, WatchEvent } from "../store.ts";
-import type { Caller } from "../store/caller.ts";
+import type { Caller } from "../store/users/caller.ts";
 import type { Request, TransactRequest } from "../store/command.ts";
 import {
   type Access,
@@ -50,7 +50,7 @@ import {
   hasAccess,
   largestSum,
   type Scan,
-} from "../store/footprint.ts";
+} from "../store/users/footprint.ts";
 import { checkQuery } from "../store/operations/query.ts";
 import { checkRangeOperation } from "../store/operations/range.ts";
 import { commandOf } from "../store/operations/table.ts";

@@ -18,7 +18,7 @@ import { DkvError, hasCode } from "../base/errors.ts";
 import type { Priority, Scheduler } from "../base/resources/scheduler.ts";
 import { ALL_ROWS } from "../cluster/group/compaction.ts";
 import type { HostedReplica } from "../cluster/hosted_replica.ts";
-import type { GroupId } from "../store/catalogue.ts";
+import type { GroupId } from "../store/catalogue/catalogue.ts";
 import { type BackupView, replicaGone } from "../cluster/group/backup_view.ts";
 import type { ReadGate } from "../cluster/group/read_gate.ts";
 import { catchUp } from "./gate.ts";

@@ -5,7 +5,7 @@
  */
 
 import { clientAddressOf } from "../base/call.ts";
-import { isUnverified } from "../store/caller.ts";
+import { isUnverified } from "../store/users/caller.ts";
 import type { CallOptions } from "./admission.ts";
 import { fromName } from "./names.ts";
 

@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { GroupId } from "../store/catalogue.ts";
+import type { GroupId } from "../store/catalogue/catalogue.ts";
 
 /** The disks and the memory of the nodes, for etcd's alarms, `Status` and `Defragment`. */
 export interface Space {

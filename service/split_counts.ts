@@ -12,7 +12,7 @@ import type {
   CatalogueReader,
   Database,
   GroupPlacement,
-} from "../store/catalogue.ts";
+} from "../store/catalogue/catalogue.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
 
 /** With the default settings, the leader of every shard reports its counts within this time. */

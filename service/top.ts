@@ -39,7 +39,7 @@ import {
   findIn,
   type Footprint,
   rangeOfAccess,
-} from "../store/footprint.ts";
+} from "../store/users/footprint.ts";
 import { isOneKey, type Key, pathsOf, rangeOf } from "../store/range.ts";
 import { ByteSampler } from "./byte_sampler.ts";
 import { namesOf, type Requester } from "./requester.ts";

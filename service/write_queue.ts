@@ -8,9 +8,9 @@
  *         ▲────────────────────────────────────────────────────────┘ sent back
  * ```
  *
- * The store sends a large write back if its check is outdated (`store/command_budget.ts`). The
- * client only notices that the write takes longer. A write also waits if the disk is too slow to
- * look up its keys at once (`key_lookups.ts`), or if the node can't confirm its permissions at
+ * The store sends a large write back if its check is outdated (`store/budgets/command_budget.ts`).
+ * The client only notices that the write takes longer. A write also waits if the disk is too slow
+ * to look up its keys at once (`key_lookups.ts`), or if the node can't confirm its permissions at
  * once.
  *
  * @module
@@ -25,7 +25,7 @@ import {
 } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { Steps } from "../base/resources/scheduler.ts";
-import { isSteps } from "../store/maybe_steps.ts";
+import { isSteps } from "../store/budgets/maybe_steps.ts";
 import type { Recheck, WriteWaiter } from "../cluster/group/proposals.ts";
 import type { Result, Store } from "../store.ts";
 import type { Request } from "../store/command.ts";
@@ -34,7 +34,7 @@ import {
   accessesOf,
   type Footprint,
   largestSum,
-} from "../store/footprint.ts";
+} from "../store/users/footprint.ts";
 import { commandOf } from "../store/operations/table.ts";
 import { isOneKey, type Key } from "../store/range.ts";
 import type { Admission } from "./admission.ts";

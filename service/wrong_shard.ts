@@ -15,8 +15,8 @@ import {
   shardCountOf,
   type ShardLayout,
 } from "../proto/formats/shard_layout.ts";
-import type { Database, GroupId } from "../store/catalogue.ts";
-import { layoutOfDatabase } from "../store/catalogue_splits.ts";
+import type { Database, GroupId } from "../store/catalogue/catalogue.ts";
+import { layoutOfDatabase } from "../store/catalogue/catalogue_splits.ts";
 import { ForeignKeyError } from "../store/result.ts";
 
 /** An error names at most this many shards. */

@@ -4,21 +4,19 @@
  * @module
  */
 
-import { Catalogue } from "./catalogue.ts";
-import { CommandBudget } from "./command_budget.ts";
-import { Compactor } from "./compactor.ts";
-import { Digest } from "./digest.ts";
-import { EventHistory } from "./event_history.ts";
-import { ExpiredKeys } from "./expired_keys.ts";
-import { Expiry } from "./expiry.ts";
+import { CommandBudget } from "./budgets/command_budget.ts";
+import { StepBudget } from "./budgets/step_budget.ts";
+import { Catalogue } from "./catalogue/catalogue.ts";
+import { ExpiredKeys } from "./deadlines/expired_keys.ts";
+import { Leases } from "./deadlines/leases.ts";
+import { Renewals } from "./deadlines/renewals.ts";
+import { Compactor } from "./deletes/compactor.ts";
+import { Expiry } from "./deletes/expiry.ts";
 import { IndexReader } from "./indexes/index_reader.ts";
 import { loadIndexes } from "./indexes/indexes.ts";
-import { KeyHistory } from "./key_history.ts";
 import { Keys } from "./keys.ts";
 import { kindsOf } from "./kinds.ts";
-import { Leases } from "./leases.ts";
 import type { StoreLimits } from "./limits.ts";
-import { Mvcc } from "./mvcc.ts";
 import { type InitialShard, Ownership } from "./ownership.ts";
 import type { StoreParts } from "./parts.ts";
 import type { MessageObserver } from "./queues/changes.ts";
@@ -26,15 +24,17 @@ import { MessageIndex } from "./queues/message_index.ts";
 import { Queues } from "./queues/queues.ts";
 import { QueueReader } from "./queues/reader.ts";
 import { VisibleKeys } from "./reads/visible_keys.ts";
-import { Renewals } from "./renewals.ts";
-import { Restore } from "./restore.ts";
+import { Restore } from "./restore/restore.ts";
 import type { Rows, StoreState } from "./rows.ts";
-import { Sessions } from "./sessions.ts";
-import { Splitting } from "./splitting.ts";
-import { StepBudget } from "./step_budget.ts";
+import { Sessions } from "./sessions/sessions.ts";
+import { Splitting } from "./splits/splitting.ts";
+import { Trimming } from "./splits/trimming.ts";
 import { StoreLoader } from "./store_loader.ts";
-import { Trimming } from "./trimming.ts";
-import { Users } from "./users.ts";
+import { Users } from "./users/users.ts";
+import { Digest } from "./verification/digest.ts";
+import { KeyHistory } from "./versions/key_history.ts";
+import { Mvcc } from "./versions/mvcc.ts";
+import { EventHistory } from "./watches/event_history.ts";
 
 export interface StoreOptions {
   /** The state that was committed with the rows. */

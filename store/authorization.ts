@@ -1,9 +1,9 @@
 /**
  * Decides whether a user has the permissions for a request, from the request's footprint
- * (`footprint.ts`). All APIs and all replicas decide with {@linkcode refusalOf}. A write is checked
- * twice: by the client's node, so that a forbidden write costs no log entry, and by every replica
- * that applies it, because the permissions may have changed in between. A read is checked once,
- * after the node's state is up to date.
+ * (`store/users/footprint.ts`). All APIs and all replicas decide with {@linkcode refusalOf}. A
+ * write is checked twice: by the client's node, so that a forbidden write costs no log entry, and
+ * by every replica that applies it, because the permissions may have changed in between. A read is
+ * checked once, after the node's state is up to date.
  *
  * A transaction needs the permissions for both of its branches. A write that returns the previous
  * value also needs the permission to read.
@@ -26,10 +26,10 @@ import {
   rangeOfAccess,
   someOf,
   type StoreAccess,
-} from "./footprint.ts";
-import type { MaybeSteps } from "./maybe_steps.ts";
-import type { Privileges } from "./privileges.ts";
-import type { Leases } from "./leases.ts";
+} from "./users/footprint.ts";
+import type { MaybeSteps } from "./budgets/maybe_steps.ts";
+import type { Privileges } from "./users/privileges.ts";
+import type { Leases } from "./deadlines/leases.ts";
 import { type Key, overlap, rangeOf } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import { INDEX_KEYS, prefixRange } from "./indexes/layout.ts";

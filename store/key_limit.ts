@@ -15,9 +15,9 @@
 import { LIMITS } from "../base/limits.ts";
 import { hasVersion14 } from "../base/version.ts";
 import type { Request } from "./command.ts";
-import { type Access, findIn, type Footprint } from "./footprint.ts";
 import type { Key } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
+import { type Access, findIn, type Footprint } from "./users/footprint.ts";
 import { printableKey } from "./validate.ts";
 
 /** Returns KEY_TOO_LARGE if any branch of a request stores a key above the limit, or null. */

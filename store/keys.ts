@@ -19,17 +19,17 @@ import {
   type LeaseOrDeadline,
 } from "../proto/formats/deadline.ts";
 import { mayBeRecord } from "../proto/formats/record_fields.ts";
-import { AWAITS_EXPIRY } from "./command_budget.ts";
-import type { ExpiredKeys } from "./expired_keys.ts";
-import type { Leases } from "./leases.ts";
-import type { Mvcc, WatchEvent } from "./mvcc.ts";
+import { AWAITS_EXPIRY } from "./budgets/command_budget.ts";
+import type { ExpiredKeys } from "./deadlines/expired_keys.ts";
+import type { Leases } from "./deadlines/leases.ts";
+import type { Mvcc, WatchEvent } from "./versions/mvcc.ts";
 import type { Ownership } from "./ownership.ts";
-import type { StepBudget } from "./step_budget.ts";
+import type { StepBudget } from "./budgets/step_budget.ts";
 import type { Key, KeyVersion } from "./range.ts";
 import type { Range } from "../proto/generated/kvstore.ts";
-import type { Renewals } from "./renewals.ts";
+import type { Renewals } from "./deadlines/renewals.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
-import type { Digest } from "./digest.ts";
+import type { Digest } from "./verification/digest.ts";
 import type { StoreState } from "./rows.ts";
 import type { IndexUpkeep, RecordEntries } from "./indexes/upkeep.ts";
 

@@ -7,8 +7,8 @@
 
 import { WORK } from "../base/resources/work.ts";
 import { bookkeepingKey } from "../proto/formats/bookkeeping.ts";
-import { type BatchParts, deleteBatch } from "./delete_batch.ts";
-import { eraseIndexes, eraseKeys, eraseQueues } from "./erasing.ts";
+import { type BatchParts, deleteBatch } from "./deletes/delete_batch.ts";
+import { eraseIndexes, eraseKeys, eraseQueues } from "./deletes/erasing.ts";
 import type { StoreParts } from "./parts.ts";
 import { KEYS_PER_MESSAGE } from "./queues/keys.ts";
 import type { VisibleKeys } from "./reads/visible_keys.ts";

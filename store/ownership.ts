@@ -24,7 +24,7 @@ import {
 } from "../proto/formats/shard_layout.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
 import { usesData } from "./authorization.ts";
-import { type Caller, knownShardsOf } from "./caller.ts";
+import { type Caller, knownShardsOf } from "./users/caller.ts";
 import type { Request } from "./command.ts";
 import {
   type Access,
@@ -32,8 +32,8 @@ import {
   type Footprint,
   rangeOfAccess,
   someOf,
-} from "./footprint.ts";
-import { type Leases, unknownLease } from "./leases.ts";
+} from "./users/footprint.ts";
+import { type Leases, unknownLease } from "./deadlines/leases.ts";
 import { printableKey } from "./validate.ts";
 import { isOneKey, type Key } from "./range.ts";
 import type { Range } from "../proto/generated/kvstore.ts";

@@ -5,35 +5,35 @@
  */
 
 import type { Mutable } from "../base/encoding/protobuf.ts";
-import type { Catalogue } from "./catalogue.ts";
-import type { CommandBudget } from "./command_budget.ts";
-import type { Compactor } from "./compactor.ts";
-import type { Digest } from "./digest.ts";
-import type { ExpiredKeys } from "./expired_keys.ts";
-import type { Expiry } from "./expiry.ts";
-import type { KeyHistory } from "./key_history.ts";
+import type { Catalogue } from "./catalogue/catalogue.ts";
+import type { CommandBudget } from "./budgets/command_budget.ts";
+import type { Compactor } from "./deletes/compactor.ts";
+import type { Digest } from "./verification/digest.ts";
+import type { ExpiredKeys } from "./deadlines/expired_keys.ts";
+import type { Expiry } from "./deletes/expiry.ts";
+import type { KeyHistory } from "./versions/key_history.ts";
 import type { Keys } from "./keys.ts";
-import type { Leases } from "./leases.ts";
-import type { Mvcc } from "./mvcc.ts";
+import type { Leases } from "./deadlines/leases.ts";
+import type { Mvcc } from "./versions/mvcc.ts";
 import type { Ownership } from "./ownership.ts";
 import type { MessageIndex } from "./queues/message_index.ts";
 import type { Queues } from "./queues/queues.ts";
-import type { Restore } from "./restore.ts";
+import type { Restore } from "./restore/restore.ts";
 import type { Rows, StoreState } from "./rows.ts";
 import type { Definitions } from "./indexes/definitions.ts";
 import type { IndexReader } from "./indexes/index_reader.ts";
 import type { IndexLifecycle } from "./indexes/lifecycle.ts";
 import type { IndexUpkeep } from "./indexes/upkeep.ts";
-import type { Sessions } from "./sessions.ts";
-import type { Splitting } from "./splitting.ts";
+import type { Sessions } from "./sessions/sessions.ts";
+import type { Splitting } from "./splits/splitting.ts";
 import type { StateKind } from "./state_kind.ts";
-import type { Trimming } from "./trimming.ts";
-import type { Users } from "./users.ts";
+import type { Trimming } from "./splits/trimming.ts";
+import type { Users } from "./users/users.ts";
 import type { StoreLimits } from "./limits.ts";
 import type { VisibleKeys } from "./reads/visible_keys.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
-import type { Renewals } from "./renewals.ts";
-import type { EventHistory } from "./event_history.ts";
+import type { Renewals } from "./deadlines/renewals.ts";
+import type { EventHistory } from "./watches/event_history.ts";
 import type { QueueReader } from "./queues/reader.ts";
 
 /** What the store provides to its parts. Each part declares the subset that it needs. */

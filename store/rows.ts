@@ -16,7 +16,7 @@ import type { ShardRange } from "../proto/formats/shard_layout.ts";
 import type { Key } from "./range.ts";
 import type { PageRows } from "./lsm/page_file.ts";
 import type { TimeOfDay } from "./eras.ts";
-import type { DeletedSpan } from "./removed_deletes.ts";
+import type { DeletedSpan } from "./versions/removed_deletes.ts";
 
 /**
  * Marks a delete that happened because a TTL or a lease ran out. The row of such a delete has this
@@ -60,7 +60,9 @@ export interface VersionView extends Omit<ScannedVersion, "type"> {
 
 /** Several versions, in the form in which the disk keeps them. */
 export interface VersionBlock {
-  /** Everything about the versions but their values, as `block_meta.ts` encodes it. */
+  /**
+   * Everything about the versions but their values, as `store/versions/block_meta.ts` encodes it.
+   */
   readonly meta: Uint8Array;
   /** The values of all versions, concatenated. */
   readonly values: Uint8Array;
@@ -73,7 +75,7 @@ export interface PlacedBlock extends VersionBlock {
 
 /** A lease on disk. It doesn't list its keys: the row of each key's version names the lease. */
 export interface LeaseRow {
-  /** The id of the lease, or of a renewal (`renewals.ts`). Never a deadline. */
+  /** The id of the lease, or of a renewal (`store/deadlines/renewals.ts`). Never a deadline. */
   readonly lease: bigint;
   readonly ttlMs: number;
   /** The log time at which the lease expires. */
@@ -87,7 +89,7 @@ export interface LeaseRow {
 
 /** A session on disk. */
 export interface SessionRow {
-  /** Orders the sessions by their last activity: see `session_cache.ts`. */
+  /** Orders the sessions by their last activity: see `store/sessions/session_cache.ts`. */
   readonly place: number;
   /** The id of the client: 1 to 32 bytes as latin1. */
   readonly client: string;
@@ -208,7 +210,7 @@ export interface Rows {
    */
   putLease(row: LeaseRow): void;
   removeLease(lease: bigint): void;
-  /** Tells the backups of a renewal (`renewals.ts`), which the key index stores. */
+  /** Tells the backups of a renewal (`store/deadlines/renewals.ts`), which the key index stores. */
   logRenewal(row: LeaseRow): void;
   /**
    * Reads a page of up to `limit` leases. `after` is the last lease of the previous page, or null
@@ -226,11 +228,14 @@ export interface Rows {
 
 /**
  * The values of some rows. If the step's time was up, values are missing, but at least one is
- * there. `values.ts` reads the others in further steps.
+ * there. `store/versions/values.ts` reads the others in further steps.
  */
 export type SomeValues = (Uint8Array | undefined)[];
 
-/** What the store knows about all sessions (`sessions.ts`) without reading their rows. */
+/**
+ * What the store knows about all sessions (`store/sessions/sessions.ts`) without reading their
+ * rows.
+ */
 export interface SessionsState {
   /**
    * The log index of the latest activity among the clients whose sessions were removed. The store
@@ -267,7 +272,7 @@ export interface StoreState extends TimeOfDay, SessionsState {
   readonly watchableRevision: number;
   /**
    * A summary of the deletes since `watchableRevision` whose rows have been removed
-   * (`removed_deletes.ts`). Differs between replicas.
+   * (`store/versions/removed_deletes.ts`). Differs between replicas.
    */
   readonly removedDeletes: readonly DeletedSpan[];
   /**
@@ -292,8 +297,8 @@ export interface StoreState extends TimeOfDay, SessionsState {
    */
   readonly expiredUntilMs: number;
   /**
-   * Null unless a batch has left expired keys behind (`expiry.ts`). Then it is the work by which
-   * the next log entry makes up for new keys with TTLs.
+   * Null unless a batch has left expired keys behind (`store/deletes/expiry.ts`). Then it is the
+   * work by which the next log entry makes up for new keys with TTLs.
    */
   readonly expiryDebt: number | null;
   /** The highest cluster version in the applied entries; see `base/version.ts`. */
@@ -325,7 +330,10 @@ export interface StoreState extends TimeOfDay, SessionsState {
    * their versionstamps differ.
    */
   readonly stampCount: number;
-  /** The work that all commands together have counted in their budgets (`command_budget.ts`). */
+  /**
+   * The work that all commands together have counted in their budgets
+   * (`store/budgets/command_budget.ts`).
+   */
   readonly work: number;
   /** Absent unless a restore has loaded keys into this group. */
   readonly restore?: RestoreState;

@@ -6,8 +6,8 @@
  * @module
  */
 
+import { LeaseIndex } from "./deadlines/leases.ts";
 import { KeyIndex } from "./key_index/key_index.ts";
-import { LeaseIndex } from "./leases.ts";
 import { MessageHeads } from "./queues/message_heads.ts";
 import type { MessageRows, Rows } from "./rows.ts";
 

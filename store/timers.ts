@@ -6,7 +6,7 @@
  */
 
 import { deadlineOf, type LeaseOrDeadline } from "../proto/formats/deadline.ts";
-import { fillSlots, sumSlots } from "./key_slots.ts";
+import { fillSlots, sumSlots } from "./budgets/key_slots.ts";
 import type { StoreParts } from "./parts.ts";
 import {
   allTimers,

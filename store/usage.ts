@@ -5,12 +5,15 @@
  * @module
  */
 
-import type { Footprint } from "./footprint.ts";
+import type { Footprint } from "./users/footprint.ts";
 import { predictGrowth, type Prediction } from "./indexes/growth.ts";
 import type { Contents } from "./key_index/key_census.ts";
 import { widthOf } from "./ownership.ts";
 import type { StoreParts } from "./parts.ts";
-import { type LargestShardKey, ShardKeySizes } from "./shard_key_sizes.ts";
+import {
+  type LargestShardKey,
+  ShardKeySizes,
+} from "./splits/shard_key_sizes.ts";
 import { INITIAL_WIDTH } from "../proto/formats/shard_layout.ts";
 
 export interface StoreMetrics {

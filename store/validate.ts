@@ -19,7 +19,7 @@ import {
 import { isLockKey } from "../proto/formats/lock_key.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
 import type { WriteId } from "../proto/generated/kvstore.ts";
-import { findIn, type Footprint, rangeOfAccess } from "./footprint.ts";
+import { findIn, type Footprint, rangeOfAccess } from "./users/footprint.ts";
 import type { Key, Target } from "./range.ts";
 
 export function checkKey(key: Key): void {

@@ -1,9 +1,9 @@
 /**
  * The unit in which dkv counts work. One unit is about the time that the store takes to write one
  * short key: a few microseconds. The counts decide when a long task pauses, and whether a
- * transaction is refused (`store/command_budget.ts`). All replicas must decide alike, so they count
- * keys and bytes, never pages or time, and a change of these prices needs a new cluster version.
- * Reads that take longer than their price only end a step sooner (`step_timer.ts`).
+ * transaction is refused (`store/budgets/command_budget.ts`). All replicas must decide alike, so
+ * they count keys and bytes, never pages or time, and a change of these prices needs a new cluster
+ * version. Reads that take longer than their price only end a step sooner (`step_timer.ts`).
  *
  * @see docs/decisions.md#each-command-has-a-budget
  * @module

@@ -1,7 +1,7 @@
 /**
  * How far the client knows the logs that it writes to. Each write states such a log index as its
  * `since`, by which the store tells a new write from a copy of a write that it has forgotten
- * (`store/sessions.ts`).
+ * (`store/sessions/sessions.ts`).
  *
  * Any index that the log has reached is safe. But the store refuses an index that is too old, and
  * if an earlier attempt was lost, that leaves the write's outcome unknown. So a client that has

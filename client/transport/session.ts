@@ -1,7 +1,8 @@
 /**
- * The client's side of a session (`store/sessions.ts`). The session gives each write a sequence
- * number, whether the write goes through the pipeline or is a call of its own. A write keeps its
- * number when it is sent again, so the store recognizes the retry and applies the write only once.
+ * The client's side of a session (`store/sessions/sessions.ts`). The session gives each write a
+ * sequence number, whether the write goes through the pipeline or is a call of its own. A write
+ * keeps its number when it is sent again, so the store recognizes the retry and applies the write
+ * only once.
  *
  * @module
  */

@@ -16,7 +16,7 @@
  * @module
  */
 
-import type { GroupId } from "../../store/catalogue.ts";
+import type { GroupId } from "../../store/catalogue/catalogue.ts";
 import { readChanges, type Tail } from "./changes_file.ts";
 import {
   BackupFrameReader,

@@ -10,7 +10,7 @@ import {
   DEFAULT,
   type GroupId,
   UNLIMITED,
-} from "../../store/catalogue.ts";
+} from "../../store/catalogue/catalogue.ts";
 import type { Contents } from "../../store/key_index/key_census.ts";
 import type { SettingRow, VersionRow } from "../../store/rows.ts";
 import type { LeaseInfo } from "../../store/timers.ts";

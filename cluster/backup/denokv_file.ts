@@ -30,7 +30,7 @@ import { DkvError } from "../../base/errors.ts";
 import { headOf } from "../../base/files/files.ts";
 import { denoKvQueuePath } from "../../proto/formats/queue_path.ts";
 import type { MessageRow } from "../../proto/generated/entry.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import { type Backup, type BackupVersion, importedBackup } from "./backup.ts";
 import { rowOfMessage } from "./foreign_messages.ts";

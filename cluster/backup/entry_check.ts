@@ -11,7 +11,7 @@
  */
 
 import { allSteps } from "../../base/resources/scheduler.ts";
-import { Digest } from "../../store/digest.ts";
+import { StepBudget } from "../../store/budgets/step_budget.ts";
 import { Derivation, type Derived } from "../../store/indexes/derivation.ts";
 import { activeIndexOf, indexForKey } from "../../store/indexes/entries.ts";
 import {
@@ -24,11 +24,11 @@ import {
 import type { KeyIndex } from "../../store/key_index/key_index.ts";
 import { onlyKey } from "../../store/key_index/key_sum.ts";
 import { hashOfVersion, hasRow } from "../../store/lsm/version.ts";
-import { Mvcc } from "../../store/mvcc.ts";
 import { filterOf } from "../../store/ownership.ts";
 import type { Key } from "../../store/range.ts";
 import type { StoreState } from "../../store/rows.ts";
-import { StepBudget } from "../../store/step_budget.ts";
+import { Digest } from "../../store/verification/digest.ts";
+import { Mvcc } from "../../store/versions/mvcc.ts";
 import type { SqliteRows } from "../disk/sqlite.ts";
 
 /** The rows of a replica, with the state and the key index that were committed with them. */

@@ -14,7 +14,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { formatTime } from "../../base/encoding/text.ts";
 import { DkvError } from "../../base/errors.ts";
 import { isNoSpace, makeDirectory, NEW_FILE } from "../../base/files/files.ts";
-import type { GroupId } from "../../store/catalogue.ts";
+import type { GroupId } from "../../store/catalogue/catalogue.ts";
 import {
   Archive,
   archiveFiles,

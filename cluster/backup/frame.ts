@@ -39,7 +39,7 @@ import { readPieces } from "../../base/files/files.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { hasVersion14, RELEASE } from "../../base/version.ts";
 import type { Point } from "../disk/timeline_block.ts";
-import type { GroupId } from "../../store/catalogue.ts";
+import type { GroupId } from "../../store/catalogue/catalogue.ts";
 import type { Contents } from "../../store/key_index/key_census.ts";
 import type { PastSplit } from "../../store/rows.ts";
 

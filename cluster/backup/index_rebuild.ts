@@ -28,7 +28,7 @@ import {
   savedSummary,
 } from "../../store/key_index/key_index.ts";
 import type { PageRows } from "../../store/lsm/page_file.ts";
-import { recordOf } from "../../store/mvcc.ts";
+import { recordOf } from "../../store/versions/mvcc.ts";
 import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
 import type { SqliteRows } from "../disk/sqlite.ts";
 import { decodeEvents } from "../disk/timeline_block.ts";

@@ -7,7 +7,7 @@
  * @module
  */
 
-import type { GroupId } from "../../store/catalogue.ts";
+import type { GroupId } from "../../store/catalogue/catalogue.ts";
 import type { StoreState } from "../../store/rows.ts";
 import type { GroupName } from "./frame.ts";
 import {

@@ -6,10 +6,10 @@
  */
 
 import type { MessageRow } from "../../proto/generated/entry.ts";
-import { VersionCursor } from "../../store/block_meta.ts";
 import { isScheduleKey } from "../../store/queues/keys.ts";
 import type { Key } from "../../store/range.ts";
 import type { VersionBlock } from "../../store/rows.ts";
+import { VersionCursor } from "../../store/versions/block_meta.ts";
 
 /** What the queues of a restore hold. */
 export interface RestoredJobs {

@@ -15,7 +15,11 @@ import { RELEASE } from "../../base/version.ts";
 import { formatTime } from "../../base/encoding/text.ts";
 import { ORIGIN, type SettingRow } from "../disk/timeline_block.ts";
 import type { Store } from "../../store.ts";
-import { DEFAULT, type GroupId, UNLIMITED } from "../../store/catalogue.ts";
+import {
+  DEFAULT,
+  type GroupId,
+  UNLIMITED,
+} from "../../store/catalogue/catalogue.ts";
 import type { InitialShard } from "../../store/ownership.ts";
 import {
   type BackupFrame,

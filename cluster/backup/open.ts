@@ -9,7 +9,11 @@ import { isLease } from "../../proto/formats/deadline.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { formatTime } from "../../base/encoding/text.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
-import { type Database, DEFAULT, type GroupId } from "../../store/catalogue.ts";
+import {
+  type Database,
+  DEFAULT,
+  type GroupId,
+} from "../../store/catalogue/catalogue.ts";
 import {
   readStoredDatabase,
   readStoredPlacement,
@@ -39,7 +43,7 @@ import {
   type ShardTarget,
   shardTargets,
 } from "./shard_targets.ts";
-import { withoutSplitError } from "../../store/catalogue_splits.ts";
+import { withoutSplitError } from "../../store/catalogue/catalogue_splits.ts";
 
 /** Default: the newest state of all databases. */
 export interface OpenBackupOptions {

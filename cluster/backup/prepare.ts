@@ -12,9 +12,9 @@
 import { type Key, textOfKey } from "../../base/encoding/latin1.ts";
 import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { BOOKKEEPING } from "../../proto/formats/bookkeeping.ts";
-import { BLOCK_BYTES, VersionCursor } from "../../store/block_meta.ts";
 import { isEntryKey } from "../../store/indexes/layout.ts";
 import type { VersionBlock, VersionRow } from "../../store/rows.ts";
+import { BLOCK_BYTES, VersionCursor } from "../../store/versions/block_meta.ts";
 import { blocksOf } from "../disk/version_block.ts";
 import type { BackupGroup, BackupVersion } from "./backup.ts";
 

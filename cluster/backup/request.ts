@@ -13,7 +13,7 @@ import {
   writeBackupRequest,
 } from "../../proto/generated/kvstore.ts";
 import { ORIGIN } from "../disk/timeline_block.ts";
-import type { GroupId } from "../../store/catalogue.ts";
+import type { GroupId } from "../../store/catalogue/catalogue.ts";
 import type { Cursor } from "./section.ts";
 
 /** The request, with its cursors by group. */

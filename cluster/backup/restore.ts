@@ -1,6 +1,6 @@
 /**
- * Sends a backup to a running cluster, as the steps of `store/restore.ts`. Only a few blocks are in
- * memory at a time.
+ * Sends a backup to a running cluster, as the steps of `store/restore/restore.ts`. Only a few
+ * blocks are in memory at a time.
  *
  * Revisions continue from the number of microseconds since 2020. With a fixed distance, such as
  * etcd's `--bump-revision`, they would recur when a file is restored twice.
@@ -12,13 +12,13 @@ import { DkvError, hasCode } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
 import { type Mutable, NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { randomHex } from "../../base/random.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import { pathOf } from "../../proto/formats/bookkeeping.ts";
 import { swapDatabases } from "../../proto/formats/denokv_keys.ts";
 import { decodeRow } from "../../store/decode_row.ts";
-import { encodeBlocks } from "../../store/restore_block.ts";
+import { encodeBlocks } from "../../store/restore/restore_block.ts";
 import { readUser, type RestoreStep } from "../../proto/generated/entry.ts";
-import type { StepOf } from "../../store/restore.ts";
+import type { StepOf } from "../../store/restore/restore.ts";
 import {
   type Backup,
   type BackupDatabase,

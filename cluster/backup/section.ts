@@ -18,8 +18,8 @@
 import { DkvError } from "../../base/errors.ts";
 import { NO_BYTES, Reader } from "../../base/encoding/protobuf.ts";
 import { renewedPosition } from "../../proto/formats/deadline.ts";
-import type { Leases } from "../../store/leases.ts";
-import type { Renewals } from "../../store/renewals.ts";
+import type { Leases } from "../../store/deadlines/leases.ts";
+import type { Renewals } from "../../store/deadlines/renewals.ts";
 import type { SqliteRows } from "../disk/sqlite.ts";
 import {
   decodeEvents,

@@ -14,7 +14,7 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
-import type { Database, GroupId } from "../../store/catalogue.ts";
+import type { Database, GroupId } from "../../store/catalogue/catalogue.ts";
 import type { Chain, Stop } from "./chain.ts";
 import {
   childName,

@@ -13,7 +13,7 @@ import {
   checkDirectoryFormat,
   CLUSTER_VERSION_MAX,
 } from "../../base/version.ts";
-import { STEP_LIMITS } from "../../store/step_budget.ts";
+import { STEP_LIMITS } from "../../store/budgets/step_budget.ts";
 import { corruptError, NodeDamageError } from "../disk/errors.ts";
 import { allSteps } from "../../base/resources/scheduler.ts";
 import { Journal } from "../disk/journal.ts";
@@ -25,7 +25,7 @@ import type { SettingRow } from "../disk/timeline_block.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { Configuration } from "../../replicate/message.ts";
 import { EMPTY_STATE, Store, type StoreState } from "../../store.ts";
-import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
+import { DEFAULT, type GroupId } from "../../store/catalogue/catalogue.ts";
 import type { InitialShard } from "../../store/ownership.ts";
 import { toAppliedEntry } from "../disk/applied_entry.ts";
 import { copyWithoutKeyIndex } from "../disk/row_copy.ts";

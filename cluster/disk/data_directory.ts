@@ -29,7 +29,7 @@ import type { Histogram } from "../../base/monitoring/metrics.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import type { StepTimer } from "../../base/resources/step_timer.ts";
 import type { MemberId } from "../../replicate/message.ts";
-import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
+import { DEFAULT, type GroupId } from "../../store/catalogue/catalogue.ts";
 import { StoreLoader } from "../../store/store_loader.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import { CheckpointThread } from "./checkpointer.ts";

@@ -14,7 +14,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import type { StepTimer } from "../../base/resources/step_timer.ts";
-import type { GroupId } from "../../store/catalogue.ts";
+import type { GroupId } from "../../store/catalogue/catalogue.ts";
 import type { IndexMemory } from "../../store/lsm/memory.ts";
 import type { SqliteFile } from "./connection.ts";
 import { type DiskSteps, endOf, syncOf } from "./disk_steps.ts";

@@ -6,7 +6,7 @@
  *   position          of the first version, even if that version has been removed since
  *   crc               checksum of position, value_crc and meta
  *   value_crc         checksum of value
- *   meta              all versions without their values: see `store/block_meta.ts`
+ *   meta              all versions without their values: see `store/versions/block_meta.ts`
  *   value             the values of all versions, concatenated
  * ```
  *
@@ -23,7 +23,7 @@ import {
   encodeMeta,
   VERSION_OVERHEAD_BYTES,
   VersionCursor,
-} from "../../store/block_meta.ts";
+} from "../../store/versions/block_meta.ts";
 import type {
   PlacedBlock,
   ScannedVersion,

@@ -23,7 +23,7 @@ import {
   packedBlocks,
 } from "./version_block.ts";
 import { assert } from "../../base/errors.ts";
-import { BLOCK_BYTES } from "../../store/block_meta.ts";
+import { BLOCK_BYTES } from "../../store/versions/block_meta.ts";
 import type {
   PlacedBlock,
   SomeValues,

@@ -23,7 +23,7 @@ import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { HISTORY_ADVICE } from "../../base/space_advice.ts";
 import type { Message } from "../../replicate/message.ts";
 import { oldest, type Proposal, type Proposals } from "./proposals.ts";
-import type { Footprint } from "../../store/footprint.ts";
+import type { Footprint } from "../../store/users/footprint.ts";
 import { LIMITS } from "../../base/limits.ts";
 
 /** The proposals of a message that the leader refused. */

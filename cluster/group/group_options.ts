@@ -27,7 +27,7 @@ import type {
 } from "../../replicate/message.ts";
 import type { StoreLoader } from "../../store/store_loader.ts";
 import type { InitialShard } from "../../store/ownership.ts";
-import type { StepLimits } from "../../store/step_budget.ts";
+import type { StepLimits } from "../../store/budgets/step_budget.ts";
 import type { Handover } from "../../store/rows.ts";
 
 /** How a group reaches the network, the clocks and the rest of its node. */

@@ -1,6 +1,7 @@
 /**
- * Writes that wait outside the log for the expiry (`store/expiry.ts`), where they delay no other
- * write: a write whose range has many expired keys, and the revoke of a lease that still has keys.
+ * Writes that wait outside the log for the expiry (`store/deletes/expiry.ts`), where they delay no
+ * other write: a write whose range has many expired keys, and the revoke of a lease that still has
+ * keys.
  *
  * @module
  */

@@ -21,7 +21,7 @@ import type { Effect, Input } from "../../replicate/effect.ts";
 import { isVoter } from "../../replicate/members.ts";
 import type { MemberId, Message, Term } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";

@@ -14,7 +14,7 @@ import type {
 } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import { placesReplicas } from "../disk/applied_entry.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Applier } from "./applier.ts";

@@ -20,7 +20,7 @@
 
 import { giveBack, isBorrowed } from "../../base/resources/buffer_pool.ts";
 import type { GroupBudgets } from "../../base/resources/resources.ts";
-import type { Caller } from "../../store/caller.ts";
+import type { Caller } from "../../store/users/caller.ts";
 import {
   batchCommands,
   decodeCommand,
@@ -36,7 +36,7 @@ import {
   AWAITS_EXPIRY,
   isProvisional,
   POSTPONED,
-} from "../../store/command_budget.ts";
+} from "../../store/budgets/command_budget.ts";
 import type { Result, ResultOf } from "../../store/result.ts";
 import { SlidingMap } from "../../base/collections/sliding_map.ts";
 import type { CallHandle } from "../../base/call.ts";
@@ -65,8 +65,8 @@ export interface WriteWaiter {
 }
 
 /**
- * Gets a write that the store has sent back (`store/command_budget.ts`), and the time that is left
- * for it. It must propose the write again or settle its waiter, and must not throw.
+ * Gets a write that the store has sent back (`store/budgets/command_budget.ts`), and the time that
+ * is left for it. It must propose the write again or settle its waiter, and must not throw.
  */
 export type Recheck = (
   request: Request,
@@ -266,7 +266,7 @@ export class Proposals {
     else proposal.waiter.settle(outcome);
   }
 
-  /** Proposes a write again that the store hasn't run (`store/command_budget.ts`). */
+  /** Proposes a write again that the store hasn't run (`store/budgets/command_budget.ts`). */
   #repeat(
     { waiter, recheck, data, deadlineTick }: Proposal,
     result: Result,

@@ -19,13 +19,13 @@ import type { Budget } from "../../base/resources/budget.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { usesData } from "../../store/authorization.ts";
-import type { Caller } from "../../store/caller.ts";
+import type { Caller } from "../../store/users/caller.ts";
 import {
   accessesOf,
   type Footprint,
   namedRevisionOf,
   rangeOfAccess,
-} from "../../store/footprint.ts";
+} from "../../store/users/footprint.ts";
 import { expiryOf } from "../../store/key_index/deadline_order.ts";
 import type { KeyFilter } from "../../store/ownership.ts";
 import { isOneKey, type Key, rangeOf } from "../../store/range.ts";

@@ -1,6 +1,6 @@
 /**
  * The leader's work after a split: it proposes the steps that delete what the shard no longer owns
- * (`store/trimming.ts`).
+ * (`store/splits/trimming.ts`).
  *
  * @module
  */

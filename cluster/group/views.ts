@@ -7,14 +7,14 @@
 
 import { DkvError } from "../../base/errors.ts";
 import type { Store, StoreState } from "../../store.ts";
-import type { Caller } from "../../store/caller.ts";
-import type { Footprint } from "../../store/footprint.ts";
 import type { KeyFilter } from "../../store/ownership.ts";
 import type { QueueReader } from "../../store/queues/reader.ts";
 import type { Key } from "../../store/range.ts";
 import { HistoryView } from "../../store/reads/history.ts";
 import { LeaseView } from "../../store/reads/lease_view.ts";
 import { View, type ViewOptions } from "../../store/reads/view.ts";
+import type { Caller } from "../../store/users/caller.ts";
+import type { Footprint } from "../../store/users/footprint.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { Boundary } from "../disk/timeline_table.ts";
 import type { RowRemoval } from "./compaction.ts";

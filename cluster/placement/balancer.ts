@@ -17,7 +17,7 @@
  * @module
  */
 
-import type { GroupId, HostId } from "../../store/catalogue.ts";
+import type { GroupId, HostId } from "../../store/catalogue/catalogue.ts";
 import { MIB } from "../../base/limits.ts";
 import {
   addedConflicts,

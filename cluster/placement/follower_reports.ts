@@ -8,7 +8,7 @@
 import type { FollowerReport } from "../../proto/generated/peer.ts";
 import { isVoter } from "../../replicate/members.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
-import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
+import { DEFAULT, type GroupId } from "../../store/catalogue/catalogue.ts";
 
 /**
  * A follower that lacks more committed entries is behind, even if the leader has them all. Only a

@@ -14,7 +14,7 @@
  * @module
  */
 
-import type { HostId } from "../../store/catalogue.ts";
+import type { HostId } from "../../store/catalogue/catalogue.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import {
   type BalancerNode,

@@ -9,7 +9,7 @@
 import { assert } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
 import { nodeOfMember } from "../peer/identity.ts";
-import type { GroupId, HostId } from "../../store/catalogue.ts";
+import type { GroupId, HostId } from "../../store/catalogue/catalogue.ts";
 
 /**
  * For the limits on concurrent copies, a replica counts as at least this many bytes, because even

@@ -32,7 +32,7 @@ import {
   type GroupPlacement,
   type HostId,
   isMoving,
-} from "../../store/catalogue.ts";
+} from "../../store/catalogue/catalogue.ts";
 import type { PlacedReplica } from "../../proto/generated/entry.ts";
 import {
   followerReportOf,

@@ -16,8 +16,8 @@ import {
   type ShardRange,
 } from "../../proto/formats/shard_layout.ts";
 import type { SplitShard } from "../../proto/generated/kvstore.ts";
-import type { Database, GroupId } from "../../store/catalogue.ts";
-import { layoutOfDatabase } from "../../store/catalogue_splits.ts";
+import type { Database, GroupId } from "../../store/catalogue/catalogue.ts";
+import { layoutOfDatabase } from "../../store/catalogue/catalogue_splits.ts";
 
 /** A split wouldn't help if one shard key has more than this share of the requests or the data. */
 const DOMINANT_PERCENT = 80;

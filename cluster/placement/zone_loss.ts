@@ -10,7 +10,7 @@
  * @module
  */
 
-import type { GroupId, HostId } from "../../store/catalogue.ts";
+import type { GroupId, HostId } from "../../store/catalogue/catalogue.ts";
 import { spareOf } from "./majority.ts";
 
 /** A voting replica of a group. */

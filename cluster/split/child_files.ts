@@ -21,10 +21,10 @@ import {
   epochOf,
   type GroupId,
   type GroupPlacement,
-} from "../../store/catalogue.ts";
+} from "../../store/catalogue/catalogue.ts";
 import type { PlacedReplica } from "../../proto/generated/entry.ts";
 import type { StoreLoader } from "../../store/store_loader.ts";
-import type { StepLimits } from "../../store/step_budget.ts";
+import type { StepLimits } from "../../store/budgets/step_budget.ts";
 import type { Handover } from "../../store/rows.ts";
 import type { ReplicaFiles } from "../disk/data_directory.ts";
 import type { DiskQueue, DiskSteps } from "../disk/disk_steps.ts";

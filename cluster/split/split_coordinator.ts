@@ -1,7 +1,8 @@
 /**
  * Decides whether a split that has begun will happen. It runs on the leader of `default`, and waits
  * for the *founders*: the hosts that each prepare a replica of the new shard. The catalogue records
- * the decision (`store/catalogue_splits.ts`), so a new leader only has to start its timers again.
+ * the decision (`store/catalogue/catalogue_splits.ts`), so a new leader only has to start its
+ * timers again.
  *
  * @module
  */
@@ -15,8 +16,8 @@ import type {
   CatalogueReader,
   GroupId,
   HostId,
-} from "../../store/catalogue.ts";
-import { isMajorityOfFounders } from "../../store/catalogue_splits.ts";
+} from "../../store/catalogue/catalogue.ts";
+import { isMajorityOfFounders } from "../../store/catalogue/catalogue_splits.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 
 /**

@@ -9,7 +9,10 @@
  * @module
  */
 
-import type { CatalogueReader, GroupId } from "../../store/catalogue.ts";
+import type {
+  CatalogueReader,
+  GroupId,
+} from "../../store/catalogue/catalogue.ts";
 
 /**
  * A node holds answers only for this long after it has learned that a split is decided. Clients

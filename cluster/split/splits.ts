@@ -31,7 +31,7 @@ import type {
   CatalogueReader,
   GroupId,
   HostId,
-} from "../../store/catalogue.ts";
+} from "../../store/catalogue/catalogue.ts";
 import type { NodeMemory } from "../node_memory.ts";
 import { ChildFiles, type ChildFilesOptions } from "./child_files.ts";
 import type { HostedReplica } from "../hosted_replica.ts";

@@ -27,10 +27,13 @@ import { entryBytes } from "../../replicate/log.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { Index, LogEntry } from "../../replicate/message.ts";
 import { Store } from "../../store.ts";
-import type { GroupId } from "../../store/catalogue.ts";
+import type { GroupId } from "../../store/catalogue/catalogue.ts";
 import { StoreLoader } from "../../store/store_loader.ts";
 import { childState } from "../../store/ownership.ts";
-import { STEP_LIMITS, type StepLimits } from "../../store/step_budget.ts";
+import {
+  STEP_LIMITS,
+  type StepLimits,
+} from "../../store/budgets/step_budget.ts";
 import type { StoreState } from "../../store/rows.ts";
 import { toAppliedEntry } from "../disk/applied_entry.ts";
 import type { ReplicaFiles } from "../disk/data_directory.ts";

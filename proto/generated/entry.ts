@@ -113,7 +113,8 @@ export interface Command {
   readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "expire" } & Expire | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes | { readonly type: "deleteMatches" } & imported.DeleteMatchesRequest | { readonly type: "split" } & Split | { readonly type: "trimShard" } & TrimShard | { readonly type: "revert" } & Revert | { readonly type: "eraseTenant" } & imported.EraseTenantRequest | { readonly type: "undo" } & Undo;
   /**
    * The total work of the store when the client's node checked the quota and the memory for this
-   * command. If absent, the store never sends the command back: see store/command_budget.ts.
+   * command. If absent, the store never sends the command back: see
+   * store/budgets/command_budget.ts.
    */
   readonly checkedAtWork?: number | undefined;
 }
@@ -1625,7 +1626,7 @@ export function writeCatalogueChange(writer: pb.Writer, message: CatalogueChange
   }
 }
 
-/** A step of a split. store/catalogue_splits.ts describes their order. */
+/** A step of a split. store/catalogue/catalogue_splits.ts describes their order. */
 export interface SplitStep {
   /** The name of the database. */
   readonly database: string;
@@ -3363,7 +3364,7 @@ export function writeRestore(writer: pb.Writer, message: Restore): void {
   }
 }
 
-/** A step of a restore: see store/restore.ts. Repeating a step has no further effect. */
+/** A step of a restore: see store/restore/restore.ts. Repeating a step has no further effect. */
 export type RestoreStep = { readonly type: "begin" } & RestoreBegin | { readonly type: "load" } & RestoreLoad | { readonly type: "addUsers" } & RestoreUsers | { readonly type: "commit" } & RestoreCommit | { readonly type: "cancel" } & RestoreCancel;
 
 export function readRestoreStep(reader: pb.Reader): RestoreStep {
@@ -3464,7 +3465,7 @@ export interface RestoreLoad {
   readonly block: number;
   /**
    * Versions of keys, in the order of their revisions, as replicas store them. Two fields repeat:
-   * `bytes meta = 1`, which `store/block_meta.ts` describes, and `bytes values = 2`.
+   * `bytes meta = 1`, which `store/versions/block_meta.ts` describes, and `bytes values = 2`.
    */
   readonly value: Uint8Array;
   /** Leases of the group. They come last: after a block with leases, no block may have versions. */

@@ -25,7 +25,7 @@ import type { AtomicWriteRequest } from "../../store/command.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
 import { type Key, type RangeOperation, readOf } from "../../store/range.ts";
 import type { Entry } from "../../proto/generated/kvstore.ts";
-import type { Caller } from "../../store/caller.ts";
+import type { Caller } from "../../store/users/caller.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import { requestReader } from "../server/request_reader.ts";
 

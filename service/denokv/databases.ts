@@ -7,8 +7,8 @@
 
 import { createHash } from "node:crypto";
 import { type Config, isBehindProxy, isLocal } from "../../base/config.ts";
-import { ANONYMOUS, type Caller } from "../../store/caller.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
+import { ANONYMOUS, type Caller } from "../../store/users/caller.ts";
 import type { TokenUser } from "../authentication.ts";
 import type { ApiOptions } from "../server/handler.ts";
 

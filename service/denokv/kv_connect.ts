@@ -50,10 +50,10 @@ import { writeAtomicWriteOutput } from "../../proto/generated/kvconnect.ts";
 import { snapshotRead } from "./snapshot_reads.ts";
 import { KeysWatch } from "./watch.ts";
 import { type CallHandle, detached } from "../../base/call.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import { hopOf } from "../server/proxy.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
-import { all } from "../../store/footprint.ts";
+import { all } from "../../store/users/footprint.ts";
 import { isByteStream } from "../../base/encoding/bytes.ts";
 
 /** The versions of the protocol that the server supports, the newest first. */

@@ -7,7 +7,7 @@
 import { DkvError } from "../../base/errors.ts";
 import { randomHex } from "../../base/random.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import type { Permission } from "../../proto/generated/entry.ts";
 import type { PlainUserChange } from "../passwords.ts";
 import { fromName, toName } from "../names.ts";

@@ -14,9 +14,9 @@ import { compareBytes } from "../../base/encoding/byte_order.ts";
 import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { hasCode } from "../../base/errors.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
-import { TRUSTED } from "../../store/caller.ts";
 import type { DeleteOperation } from "../../store/command.ts";
 import { type Key, rangeOf } from "../../store/range.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import {
   aheadOf,
   createdAt,

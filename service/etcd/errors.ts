@@ -8,7 +8,7 @@
 import * as grpc from "@grpc/grpc-js";
 import type { DkvError, ErrorCode } from "../../base/errors.ts";
 import { grpcStatus, toStatus } from "../server/call.ts";
-import { DELETE_ADVICE } from "../../store/command_budget.ts";
+import { DELETE_ADVICE } from "../../store/budgets/command_budget.ts";
 
 const {
   CANCELLED,

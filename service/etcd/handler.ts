@@ -20,7 +20,7 @@ import {
 import { EtcdError, etcdStatus } from "./errors.ts";
 import type { BackupService } from "../backup_service.ts";
 import type { KeyValueService } from "../key_value_service.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import type { Space } from "../space.ts";
 
 /** How many member ids are cached; clusters have fewer members. */

@@ -22,7 +22,7 @@ import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 import { hasClass, hasCode } from "../../base/errors.ts";
 import { checkRequest } from "../../store/operations/table.ts";
-import { TRUSTED } from "../../store/caller.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import type { EtcdContext, EtcdHandlers } from "./handler.ts";
 import {
   type HandlerOptions,

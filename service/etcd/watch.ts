@@ -12,7 +12,7 @@
  */
 
 import { type DuplexStream, InvalidRequest } from "../server/call.ts";
-import type { Caller } from "../../store/caller.ts";
+import type { Caller } from "../../store/users/caller.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
 import {

@@ -20,7 +20,7 @@ import { lengthOf } from "../../base/encoding/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
 import type { WatchEvent } from "../../store.ts";
-import { isPart, type Watch } from "../../store/watch.ts";
+import { isPart, type Watch } from "../../store/watches/watch.ts";
 import { type DuplexStream, GRPC_MESSAGE_BYTES_MAX } from "../server/call.ts";
 import { ResponseWriter } from "../server/handler.ts";
 import type { EtcdContext } from "./handler.ts";

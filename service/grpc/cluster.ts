@@ -30,7 +30,7 @@ import {
   readTopResponse,
   writeTopRequest,
 } from "../../proto/generated/kvstore.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import { type MemberInfo, refuse } from "../membership.ts";
 import { joinTops, type Top, type TopOrder } from "../top_lists.ts";
 import { DATABASE_ID_HEADER } from "../server/call.ts";

@@ -37,7 +37,7 @@ import type {
   Range,
 } from "../../proto/generated/kvstore.ts";
 import { checkRequest } from "../../store/operations/table.ts";
-import { compactedError } from "../../store/mvcc.ts";
+import { compactedError } from "../../store/versions/mvcc.ts";
 import { steadyMs } from "../../store/eras.ts";
 import {
   adviceToRevert,

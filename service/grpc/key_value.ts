@@ -16,7 +16,7 @@ import {
   writeListResponse,
   writeTimeToLiveResponse,
 } from "../../proto/generated/kvstore.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import type { Request } from "../../store/command.ts";
 import { scanTenants } from "../../store/reads/tenant_scan.ts";
 import { sumBytes } from "../../store/result.ts";

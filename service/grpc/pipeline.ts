@@ -26,7 +26,7 @@ import {
 } from "../server/call.ts";
 import type { Request } from "../../store/command.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Caller } from "../../store/caller.ts";
+import type { Caller } from "../../store/users/caller.ts";
 import type {
   GetRequest,
   PipelineOperation,

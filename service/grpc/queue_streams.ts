@@ -12,7 +12,7 @@ import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import type { MessageWaiter } from "../../cluster/group/message_waiters.ts";
 import type { Views } from "../../cluster/group/views.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
-import { TRUSTED } from "../../store/caller.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import { readQueue } from "../../store/operations/queue.ts";
 import { baseOf, KIND, listenerOf } from "../../store/queues/keys.ts";
 import { sizeOf } from "../../store/queues/whole_message.ts";

@@ -17,7 +17,7 @@ import {
   checkQueue,
   readQueue,
 } from "../../store/operations/queue.ts";
-import { isSteps, type MaybeSteps } from "../../store/maybe_steps.ts";
+import { isSteps, type MaybeSteps } from "../../store/budgets/maybe_steps.ts";
 import { checkCount } from "../../store/validate.ts";
 import { headAtCursor } from "../../store/queues/head.ts";
 import { ITEMS_MAX, type Viewer } from "../../store/queues/reader.ts";

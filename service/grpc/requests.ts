@@ -14,13 +14,13 @@ import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { parseWriteId, WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
-import type { Caller } from "../../store/caller.ts";
+import type { Caller } from "../../store/users/caller.ts";
 import type { AtomicWriteRequest, Request } from "../../store/command.ts";
 import type { Range, WriteId } from "../../proto/generated/kvstore.ts";
-import { accessesOf, rangeOfAccess } from "../../store/footprint.ts";
+import { accessesOf, rangeOfAccess } from "../../store/users/footprint.ts";
 import { commandOf } from "../../store/operations/table.ts";
 import { printableKey } from "../../store/validate.ts";
-import { SEQUENCE_MAX } from "../../store/sessions.ts";
+import { SEQUENCE_MAX } from "../../store/sessions/sessions.ts";
 import type { ServerCall } from "../server/server_call.ts";
 
 // ------------------------------------------------------------------ ranges

@@ -9,7 +9,7 @@ import type * as grpc from "@grpc/grpc-js";
 import { LIMITS } from "../../base/limits.ts";
 import * as api from "../../proto/generated/kvstore.ts";
 import KVSTORE_PROTO from "../../proto/kvstore.proto" with { type: "text" };
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import { toStatus } from "../server/call.ts";
 import { OperationStatistics } from "../server/call_statistics.ts";
 import {

@@ -28,9 +28,9 @@ import type { OperationCode } from "../server/operation_counts.ts";
 import { checkRange } from "./requests.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { WatchEvent } from "../../store.ts";
-import type { Caller } from "../../store/caller.ts";
-import type { Watch } from "../../store/watch.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import type { Caller } from "../../store/users/caller.ts";
+import type { Watch } from "../../store/watches/watch.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 
 type Call<Request = unknown> = DuplexStream<Request, WatchResponse>;
 type WatchId = CreateWatch["watchId"];

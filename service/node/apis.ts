@@ -16,7 +16,7 @@ import { relayBackup } from "../grpc/cluster.ts";
 import { addGrpcServices, type GrpcServices } from "../grpc/services.ts";
 import type { ProxiedCall } from "../server/proxy.ts";
 import type { GrpcServer } from "../server/server.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import {
   databaseStatus,
   type HostParts,

@@ -41,7 +41,7 @@ import { AssertionError, DkvError, hasCode } from "../../base/errors.ts";
 import type { CallOptions } from "../admission.ts";
 import type { MethodKind, ServerMethod } from "../../base/encoding/protobuf.ts";
 import { parseShardName } from "../../proto/formats/shard_layout.ts";
-import { type Caller, withKnownShards } from "../../store/caller.ts";
+import { type Caller, withKnownShards } from "../../store/users/caller.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import type { AdminService } from "../admin_service.ts";
 import type { BackupService } from "../backup_service.ts";

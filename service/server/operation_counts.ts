@@ -10,7 +10,7 @@
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import { type ErrorCode, isErrorCode } from "../../base/errors.ts";
 import type { MetricsText, Series } from "../../base/monitoring/metrics.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 
 /** How an operation has ended. OTHER is an error that only etcd or Deno KV has a name for. */
 export type OperationCode = "OK" | "OTHER" | ErrorCode;

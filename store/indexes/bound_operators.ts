@@ -12,13 +12,13 @@ import { hasVersion14 } from "../../base/version.ts";
 import { hasOperator, unwrapBounds } from "../../proto/formats/index_bounds.ts";
 import type { Filter } from "../../proto/formats/index_selection.ts";
 import type { IndexRange } from "../../proto/generated/kvstore.ts";
+import { type ErrorResult, errorResult } from "../result.ts";
 import {
   type Access,
   type Footprint,
   queryOfAccess,
   someOf,
-} from "../footprint.ts";
-import { type ErrorResult, errorResult } from "../result.ts";
+} from "../users/footprint.ts";
 
 interface Versioned {
   readonly clusterVersion: number;

@@ -16,15 +16,15 @@ import {
   type Tuples,
 } from "../../proto/formats/index_entry.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
-import type { CommandBudget } from "../command_budget.ts";
-import type { ExpiredKeys } from "../expired_keys.ts";
-import type { Mvcc } from "../mvcc.ts";
-import type { StepBudget } from "../step_budget.ts";
+import type { CommandBudget } from "../budgets/command_budget.ts";
+import type { ExpiredKeys } from "../deadlines/expired_keys.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
+import type { StepBudget } from "../budgets/step_budget.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
 import { type ErrorResult, isErrorResult } from "../result.ts";
 import { endOfGap } from "../tenant_gap.ts";
-import { readValues } from "../values.ts";
+import { readValues } from "../versions/values.ts";
 import { type Definitions, hasEntries } from "./definitions.ts";
 import {
   type ActiveIndex,

@@ -14,9 +14,9 @@ import {
   writeStoredIndex,
 } from "../../proto/generated/entry.ts";
 import type { Index } from "../../proto/generated/kvstore.ts";
-import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
 import type { Key, KeyVersion } from "../range.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import { type Coverage, coveragesOf } from "./coverage.ts";
 import {
   type ActiveIndex,

@@ -13,13 +13,13 @@ import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { WORK, workToRead } from "../../base/resources/work.ts";
 import { isUnindexable } from "../../proto/formats/index_entry.ts";
-import type { Digest } from "../digest.ts";
-import type { Mvcc } from "../mvcc.ts";
+import type { Digest } from "../verification/digest.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import type { Ownership } from "../ownership.ts";
-import type { StepBudget } from "../step_budget.ts";
+import type { StepBudget } from "../budgets/step_budget.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import type { Rows, VersionMeta } from "../rows.ts";
-import { readValues } from "../values.ts";
+import { readValues } from "../versions/values.ts";
 import { STEP } from "./build.ts";
 import { Definitions } from "./definitions.ts";
 import {

@@ -30,9 +30,9 @@ import {
 } from "../../proto/formats/tenant.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { Index } from "../../proto/generated/kvstore.ts";
-import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import { entryPrefixOf, type IndexPlace, prefixRange } from "./layout.ts";
 
 /** The bytes that limits count for an entry besides its position: about what it takes in memory. */

@@ -17,9 +17,9 @@
 
 import type { Tuple } from "../../proto/formats/index_entry.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
-import type { Mvcc } from "../mvcc.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import type { ErrorResult } from "../result.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import {
   type ActiveIndex,
   activeIndexOf,

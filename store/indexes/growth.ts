@@ -23,14 +23,14 @@ import {
 import { isUnindexable, type Tuple } from "../../proto/formats/index_entry.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import { type Index, writeIndex } from "../../proto/generated/kvstore.ts";
+import { isOneKey, type Key } from "../range.ts";
 import {
   type Access,
   accessesOf,
   type Footprint,
   type StoreAccess,
-} from "../footprint.ts";
-import type { Mvcc } from "../mvcc.ts";
-import { isOneKey, type Key } from "../range.ts";
+} from "../users/footprint.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import { nextRecords, STEP } from "./build.ts";
 import type { Definitions } from "./definitions.ts";
 import {

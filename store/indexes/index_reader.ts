@@ -17,8 +17,8 @@ import {
 } from "../../proto/generated/entry.ts";
 import type { Index, IndexInfo, Range } from "../../proto/generated/kvstore.ts";
 import { decodeRow } from "../decode_row.ts";
-import type { Mvcc } from "../mvcc.ts";
 import type { Key, KeyVersion } from "../range.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import { describeIndex } from "./entries.ts";
 import { errorOfFlaw, stateOf } from "./flaws.ts";
 import { declaringIndexOf, type FoundIndex, inherit } from "./inheritance.ts";

@@ -8,10 +8,10 @@
 import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { workToWrite } from "../../base/resources/work.ts";
-import type { Digest } from "../digest.ts";
+import type { Digest } from "../verification/digest.ts";
 import { hasRow } from "../lsm/version.ts";
-import type { Mvcc } from "../mvcc.ts";
-import type { StepBudget } from "../step_budget.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
+import type { StepBudget } from "../budgets/step_budget.ts";
 import type { Key, KeyVersion } from "../range.ts";
 
 /** What {@linkcode IndexWriter} needs from the store. */

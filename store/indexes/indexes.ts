@@ -17,12 +17,12 @@
  * @module
  */
 
-import type { CommandBudget } from "../command_budget.ts";
-import type { Digest } from "../digest.ts";
-import type { ExpiredKeys } from "../expired_keys.ts";
-import type { Mvcc } from "../mvcc.ts";
+import type { CommandBudget } from "../budgets/command_budget.ts";
+import type { Digest } from "../verification/digest.ts";
+import type { ExpiredKeys } from "../deadlines/expired_keys.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import type { Ownership } from "../ownership.ts";
-import type { StepBudget } from "../step_budget.ts";
+import type { StepBudget } from "../budgets/step_budget.ts";
 import type { StoreState } from "../rows.ts";
 import { Definitions } from "./definitions.ts";
 import { IndexWriter } from "./index_writer.ts";

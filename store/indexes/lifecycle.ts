@@ -29,10 +29,10 @@ import type {
   StoredIndex,
 } from "../../proto/generated/entry.ts";
 import type { Index, IndexCounts } from "../../proto/generated/kvstore.ts";
-import type { Mvcc } from "../mvcc.ts";
 import type { KeyFilter } from "../ownership.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import { type BuildNeeds, buildStep } from "./build.ts";
 import { coveragesOf } from "./coverage.ts";
 import type { Definitions } from "./definitions.ts";

@@ -21,8 +21,8 @@ import {
 } from "../../proto/formats/index_entry.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
-import type { Mvcc } from "../mvcc.ts";
-import type { StepBudget } from "../step_budget.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
+import type { StepBudget } from "../budgets/step_budget.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { Definitions } from "./definitions.ts";

@@ -11,9 +11,9 @@
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { WORK } from "../../base/resources/work.ts";
 import { isUnindexable, type Tuple } from "../../proto/formats/index_entry.ts";
-import { type CommandBudget, POSTPONED } from "../command_budget.ts";
-import type { ExpiredKeys } from "../expired_keys.ts";
-import type { Mvcc } from "../mvcc.ts";
+import { type CommandBudget, POSTPONED } from "../budgets/command_budget.ts";
+import type { ExpiredKeys } from "../deadlines/expired_keys.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import { isOneKey, type Key } from "../range.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
 import { RangeIndex } from "../range_index.ts";

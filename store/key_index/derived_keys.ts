@@ -7,7 +7,7 @@
  *   minute     minute of the deadline, key                   see `expiry_minutes.ts`
  *   timer      Unix time, position, key                      the same for the timers of schedules
  *   leased     lease, key                  the lease         the keys of each lease
- *   renewal    position                    the new deadline  see `../renewals.ts`
+ *   renewal    position                    the new deadline  see `../deadlines/renewals.ts`
  * ```
  *
  * All its versions have the revision and the position 0, so merges keep no history of them.

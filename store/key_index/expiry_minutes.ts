@@ -12,7 +12,7 @@
 import { prefixEnd } from "../../base/encoding/latin1.ts";
 import { WORK, workToCount } from "../../base/resources/work.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
-import { slotsOf } from "../key_slots.ts";
+import { slotsOf } from "../budgets/key_slots.ts";
 import type { KeySpan } from "../lsm/layer.ts";
 import { endOf, isWithin, type Key, type KeyVersion } from "../range.ts";
 import { type DeadlineOrder, expiryOf } from "./deadline_order.ts";

@@ -25,7 +25,7 @@ import {
   isLease,
   type LeaseOrDeadline,
 } from "../../proto/formats/deadline.ts";
-import { fillSlots, slotsOf } from "../key_slots.ts";
+import { fillSlots, slotsOf } from "../budgets/key_slots.ts";
 import type { KeySpan } from "../lsm/layer.ts";
 import { joinFigures } from "../lsm/memory.ts";
 import { PageFile, type PageRows } from "../lsm/page_file.ts";

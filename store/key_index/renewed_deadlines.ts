@@ -1,6 +1,6 @@
 /**
- * The deadlines that renewals (`../renewals.ts`) have given to versions, by the positions of these
- * versions, among the derived keys (`derived_keys.ts`). Deadlines are encoded as leases.
+ * The deadlines that renewals (`../deadlines/renewals.ts`) have given to versions, by the positions
+ * of these versions, among the derived keys (`derived_keys.ts`). Deadlines are encoded as leases.
  *
  * @module
  */

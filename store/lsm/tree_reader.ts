@@ -8,7 +8,7 @@
 import { prefixEnd } from "../../base/encoding/latin1.ts";
 import { KIB } from "../../base/limits.ts";
 import type { StepTimer } from "../../base/resources/step_timer.ts";
-import { slotsOf } from "../key_slots.ts";
+import { slotsOf } from "../budgets/key_slots.ts";
 import { type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { encoded } from "./encoded_key.ts";
 import type { IteratorOptions, KeySpan, Layer } from "./layer.ts";
@@ -49,8 +49,9 @@ const READ_AHEAD_BYTES = { first: 1, max: 16 * KIB, factor: 16 } as const;
 
 /**
  * About how long it takes to find a span in one cached layer, and to skip one slot of a tombstone
- * (`../key_slots.ts`), whose key is copied out of its page. The prices of `base/resources/work.ts`
- * can't depend on the layers, so this work counts as time of the step instead.
+ * (`../budgets/key_slots.ts`), whose key is copied out of its page. The prices of
+ * `base/resources/work.ts` can't depend on the layers, so this work counts as time of the step
+ * instead.
  */
 const ESTIMATED_MS = { search: 0.005, skipSlot: 0.0005 } as const;
 

@@ -36,9 +36,9 @@ import {
 import { DkvError } from "../../base/errors.ts";
 import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import type { AtomicWrite, Mutation } from "../../proto/generated/entry.ts";
-import { AWAITS_EXPIRY } from "../command_budget.ts";
-import { reserveDelete } from "../delete_cost.ts";
-import type { Access } from "../footprint.ts";
+import { AWAITS_EXPIRY } from "../budgets/command_budget.ts";
+import { reserveDelete } from "../deletes/delete_cost.ts";
+import type { Access } from "../users/footprint.ts";
 import type { StoreParts } from "../parts.ts";
 import { type Key, rangeOf } from "../range.ts";
 import { type ErrorResult, errorResult, isErrorResult } from "../result.ts";

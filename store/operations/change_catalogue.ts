@@ -1,6 +1,6 @@
 /**
- * `changeCatalogue` changes databases and the places of their replicas, which `store/catalogue.ts`
- * keeps.
+ * `changeCatalogue` changes databases and the places of their replicas, which
+ * `store/catalogue/catalogue.ts` keeps.
  *
  * @module
  */

@@ -21,7 +21,7 @@ import type {
   PutRequest,
   Range,
 } from "../../proto/generated/kvstore.ts";
-import type { Access } from "../footprint.ts";
+import type { Access } from "../users/footprint.ts";
 import { describeIndex } from "../indexes/entries.ts";
 import { errorResult, isErrorResult } from "../result.ts";
 import { IndexReader } from "../indexes/index_reader.ts";

@@ -1,11 +1,11 @@
 /**
- * `changeUsers` changes users and roles, which `store/users.ts` keeps.
+ * `changeUsers` changes users and roles, which `store/users/users.ts` keeps.
  *
  * @module
  */
 
 import type { ChangeUsers, UserChange } from "../../proto/generated/entry.ts";
-import { unknownDatabase } from "../catalogue.ts";
+import { unknownDatabase } from "../catalogue/catalogue.ts";
 import type { CommandDefinition } from "./definition.ts";
 
 export const CHANGE_USERS: CommandDefinition<ChangeUsers, "done"> = {

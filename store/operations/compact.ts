@@ -7,8 +7,8 @@
  */
 
 import type { CompactRequest } from "../../proto/generated/kvstore.ts";
-import { all } from "../footprint.ts";
-import type { Mvcc } from "../mvcc.ts";
+import { all } from "../users/footprint.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import { EMPTY_STATE } from "../rows.ts";
 import type { CommandDefinition } from "./definition.ts";

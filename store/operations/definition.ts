@@ -7,9 +7,9 @@
 
 import type { Steps } from "../../base/resources/scheduler.ts";
 import type { Compare, QueryRequest } from "../../proto/generated/kvstore.ts";
-import type { Execution, Selected } from "../execution.ts";
-import type { Footprint, ReturnedEntries } from "../footprint.ts";
-import { andThen, type MaybeSteps } from "../maybe_steps.ts";
+import type { Execution, Selected } from "../transactions/execution.ts";
+import type { Footprint, ReturnedEntries } from "../users/footprint.ts";
+import { andThen, type MaybeSteps } from "../budgets/maybe_steps.ts";
 import type { StoreParts } from "../parts.ts";
 import type { ErrorResult, OperationResult, Result } from "../result.ts";
 import type { LogPosition } from "../command.ts";

@@ -8,9 +8,9 @@
 import { DkvError } from "../../base/errors.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import type { DeleteRequest } from "../../proto/generated/kvstore.ts";
-import type { Execution, Selected } from "../execution.ts";
-import { withPrevious } from "../footprint.ts";
-import { andThen, mapSteps, type MaybeSteps } from "../maybe_steps.ts";
+import type { Execution, Selected } from "../transactions/execution.ts";
+import { withPrevious } from "../users/footprint.ts";
+import { andThen, mapSteps, type MaybeSteps } from "../budgets/maybe_steps.ts";
 import { isOneKey, targetOf } from "../range.ts";
 import {
   type ErrorResult,

@@ -10,13 +10,17 @@
 import { DkvError } from "../../base/errors.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { WORK } from "../../base/resources/work.ts";
+import { SENT_BACK } from "../budgets/command_budget.ts";
 import type { DeleteOperation } from "../command.ts";
-import { SENT_BACK } from "../command_budget.ts";
-import { type Batch, type BatchOptions, deleteBatch } from "../delete_batch.ts";
-import { reserveDelete } from "../delete_cost.ts";
-import { all } from "../footprint.ts";
+import {
+  type Batch,
+  type BatchOptions,
+  deleteBatch,
+} from "../deletes/delete_batch.ts";
+import { reserveDelete } from "../deletes/delete_cost.ts";
 import type { StoreParts } from "../parts.ts";
 import { type KeyVersion, targetOf } from "../range.ts";
+import { all } from "../users/footprint.ts";
 import { checkRevision, refuseWriteId } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
 

@@ -12,15 +12,15 @@ import type {
   DeleteMatchesRequest,
   Range,
 } from "../../proto/generated/kvstore.ts";
-import { deleteBatch } from "../delete_batch.ts";
-import { all } from "../footprint.ts";
+import { deleteBatch } from "../deletes/delete_batch.ts";
+import { all } from "../users/footprint.ts";
 import {
   entriesAt,
   type IndexPlace,
   prefixRange,
   recordKeyOfEntry,
 } from "../indexes/layout.ts";
-import type { Mvcc } from "../mvcc.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import { type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { filterOf } from "../indexes/bound_operators.ts";
 import { queryAccess, workToEncode, workToFind } from "../reads/index_query.ts";

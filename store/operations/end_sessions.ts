@@ -1,6 +1,6 @@
 /**
- * `endSessions` frees the sessions (`store/sessions.ts`) of clients that have closed, and so will
- * never retry a write. Only nodes send it. Without clients, it is the `NO_OP` of
+ * `endSessions` frees the sessions (`store/sessions/sessions.ts`) of clients that have closed, and
+ * so will never retry a write. Only nodes send it. Without clients, it is the `NO_OP` of
  * `store/command.ts`.
  *
  * @module

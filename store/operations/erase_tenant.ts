@@ -12,10 +12,10 @@ import type { Steps } from "../../base/resources/scheduler.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import type { EraseTenantRequest } from "../../proto/generated/kvstore.ts";
-import { all } from "../footprint.ts";
 import { prefixRange } from "../indexes/layout.ts";
 import type { Key } from "../range.ts";
 import { ERASE_PHASES, type Erased, type StateKind } from "../state_kind.ts";
+import { all } from "../users/footprint.ts";
 import { printableKey, refuseWriteId } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
 

@@ -2,7 +2,8 @@
  * `expire` deletes one batch of the keys whose TTL or lease has ended. Only leaders send it.
  *
  * Usually, each log entry deletes the keys that are due. If they exceed one batch, the rest is a
- * backlog, and the leader proposes this command until the backlog is gone (`store/expiry.ts`).
+ * backlog, and the leader proposes this command until the backlog is gone
+ * (`store/deletes/expiry.ts`).
  *
  * @module
  */

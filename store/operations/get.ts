@@ -5,7 +5,7 @@
  */
 
 import type { GetRequest } from "../../proto/generated/kvstore.ts";
-import { scanOf } from "../footprint.ts";
+import { scanOf } from "../users/footprint.ts";
 import { rangeOf } from "../range.ts";
 import { defineRead, type OperationDefinition } from "./definition.ts";
 import { checkKey, refuseReadOptions } from "../validate.ts";

@@ -36,7 +36,7 @@ import type {
   ModifyRequest,
   ModifyRequestEncoding,
 } from "../../proto/generated/kvstore.ts";
-import { all, withPrevious } from "../footprint.ts";
+import { all, withPrevious } from "../users/footprint.ts";
 import type { KeyWrite } from "../keys.ts";
 import { rangeOf } from "../range.ts";
 import {
@@ -142,8 +142,9 @@ function onlySetsExpiry(request: ModifyRequest): boolean {
 
 /**
  * True if a key, whose record has `lease`, has a TTL, and a write gives the key the same or a later
- * deadline. Such a renewal needs no new version (`store/renewals.ts`). An earlier deadline does: it
- * deletes data sooner, so watches must report it, and a revert must be able to undo it.
+ * deadline. Such a renewal needs no new version (`store/deadlines/renewals.ts`). An earlier
+ * deadline does: it deletes data sooner, so watches must report it, and a revert must be able to
+ * undo it.
  */
 function postpones(
   write: KeyWrite,

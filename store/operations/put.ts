@@ -5,7 +5,7 @@
  */
 
 import type { PutRequest } from "../../proto/generated/kvstore.ts";
-import { withPrevious } from "../footprint.ts";
+import { withPrevious } from "../users/footprint.ts";
 import { rangeOf } from "../range.ts";
 import { withDeferred } from "../result.ts";
 import { checkRequiredIndexes } from "./change_indexes.ts";

@@ -23,8 +23,8 @@ import {
 } from "../../proto/formats/tenant.ts";
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
-import type { Execution } from "../execution.ts";
-import { type Access, all, type Footprint } from "../footprint.ts";
+import type { Execution } from "../transactions/execution.ts";
+import { type Access, all, type Footprint } from "../users/footprint.ts";
 import { PAGE_MESSAGES } from "../queues/change_messages.ts";
 import {
   KEYS_PER_MESSAGE,
@@ -37,7 +37,7 @@ import { setsAny, setsKeep, setsRateLimit } from "../queues/settings.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
-import { isSteps, mapSteps } from "../maybe_steps.ts";
+import { isSteps, mapSteps } from "../budgets/maybe_steps.ts";
 import { GRANT } from "./grant.ts";
 import { checkCount, checkLease, printableKey } from "../validate.ts";
 

@@ -19,9 +19,13 @@ import type {
   QueryRequest,
 } from "../../proto/generated/kvstore.ts";
 import type { TransactRequest } from "../command.ts";
-import { comparedRange, isTrueFor, isTrueOfCount } from "../compare.ts";
-import { responseTooLarge, type Selected } from "../execution.ts";
-import { type ReturnedEntries, type Scan, scanOf } from "../footprint.ts";
+import {
+  comparedRange,
+  isTrueFor,
+  isTrueOfCount,
+} from "../transactions/compare.ts";
+import { responseTooLarge, type Selected } from "../transactions/execution.ts";
+import { type ReturnedEntries, type Scan, scanOf } from "../users/footprint.ts";
 import type { Query } from "./definition.ts";
 import { operationOf } from "./table.ts";
 import {

@@ -1,5 +1,5 @@
 /**
- * `restore` loads a part of a backup. `store/restore.ts` describes its steps.
+ * `restore` loads a part of a backup. `store/restore/restore.ts` describes its steps.
  *
  * @module
  */

@@ -9,8 +9,8 @@ import type { Steps } from "../../base/resources/scheduler.ts";
 import { WORK } from "../../base/resources/work.ts";
 import type { Revert } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
-import { isSteps } from "../maybe_steps.ts";
-import type { StepBudget } from "../step_budget.ts";
+import { isSteps } from "../budgets/maybe_steps.ts";
+import type { StepBudget } from "../budgets/step_budget.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
 

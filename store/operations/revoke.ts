@@ -9,7 +9,7 @@
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { WORK } from "../../base/resources/work.ts";
 import type { Revoke } from "../../proto/generated/entry.ts";
-import { unknownLease } from "../leases.ts";
+import { unknownLease } from "../deadlines/leases.ts";
 import type { StoreParts } from "../parts.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";

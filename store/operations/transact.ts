@@ -19,10 +19,10 @@ import {
   compareAccess,
   isTrue,
   isTrueForAll,
-} from "../compare.ts";
-import type { Footprint } from "../footprint.ts";
-import type { Execution } from "../execution.ts";
-import { isSteps } from "../maybe_steps.ts";
+} from "../transactions/compare.ts";
+import type { Footprint } from "../users/footprint.ts";
+import type { Execution } from "../transactions/execution.ts";
+import { isSteps } from "../budgets/maybe_steps.ts";
 import { isUnchanged } from "../reads/index_query.ts";
 import type { ErrorResult, OperationResult } from "../result.ts";
 import type { OperationDefinition, PreparedChange } from "./definition.ts";

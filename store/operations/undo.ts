@@ -25,7 +25,7 @@ import {
 } from "../../proto/formats/deadline.ts";
 import type { Undo } from "../../proto/generated/entry.ts";
 import type { Entry, Operation } from "../../proto/generated/kvstore.ts";
-import { isSteps } from "../maybe_steps.ts";
+import { isSteps } from "../budgets/maybe_steps.ts";
 import type { StoreParts } from "../parts.ts";
 import { type Content, isSame, type Key, rangeOf } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";

@@ -14,7 +14,7 @@ import type { Steps } from "../../base/resources/scheduler.ts";
 import { WORK } from "../../base/resources/work.ts";
 import type { ListenerCapacity } from "../../proto/generated/entry.ts";
 import type { Capacity } from "../../proto/generated/kvstore.ts";
-import type { StepBudget } from "../step_budget.ts";
+import type { StepBudget } from "../budgets/step_budget.ts";
 import { acceptsSuspect } from "./hand_out.ts";
 import type { ListenerLoad } from "./listener_loads.ts";
 import type { MessageIndex, QueueIndex } from "./message_index.ts";

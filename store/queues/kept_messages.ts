@@ -21,7 +21,7 @@ import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { WORK } from "../../base/resources/work.ts";
 import { writeMessageNote } from "../../proto/generated/entry.ts";
-import type { StepBudget } from "../step_budget.ts";
+import type { StepBudget } from "../budgets/step_budget.ts";
 import { keptBytesOf } from "./head.ts";
 import type { QueueWriter } from "./keys.ts";
 import {

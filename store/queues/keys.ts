@@ -28,7 +28,7 @@ import {
 } from "../../proto/formats/bookkeeping.ts";
 import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import type { Keys } from "../keys.ts";
-import type { Mvcc } from "../mvcc.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import type { KeyVersion } from "../range.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
 import type { StoreState } from "../rows.ts";

@@ -27,8 +27,8 @@ import type {
   StopListeningRequest,
 } from "../../proto/generated/kvstore.ts";
 import type { Keys } from "../keys.ts";
-import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import type { Capacities } from "./capacities.ts";
 import type { QueueChanges } from "./changes.ts";
 import type { Declarations } from "./declarations.ts";

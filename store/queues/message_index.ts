@@ -27,8 +27,8 @@ import {
   writeQueueState,
 } from "../../proto/generated/entry.ts";
 import { decodeRow } from "../decode_row.ts";
-import type { Digest } from "../digest.ts";
-import type { StepBudget } from "../step_budget.ts";
+import type { Digest } from "../verification/digest.ts";
+import type { StepBudget } from "../budgets/step_budget.ts";
 import type { Key } from "../range.ts";
 import type { MessageRows, StoreState } from "../rows.ts";
 import type { Head, MessageState } from "./head.ts";

@@ -20,9 +20,9 @@ import type {
   QueueChangeResponse,
 } from "../../proto/generated/kvstore.ts";
 import type { Keys } from "../keys.ts";
-import type { Mvcc } from "../mvcc.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import type { Ownership } from "../ownership.ts";
-import { isSteps, type MaybeSteps } from "../maybe_steps.ts";
+import { isSteps, type MaybeSteps } from "../budgets/maybe_steps.ts";
 import type { Key } from "../range.ts";
 import type { StoreState } from "../rows.ts";
 import { Capacities } from "./capacities.ts";

@@ -24,9 +24,9 @@ import {
   type StoredListener,
 } from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
-import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
 import { type Key, keyAfter } from "../range.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import { capacityOf } from "./capacities.ts";
 import type { Head } from "./head.ts";
 import {

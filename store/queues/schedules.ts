@@ -31,7 +31,7 @@ import {
   type ScheduleRequest,
   writeScheduleRequest,
 } from "../../proto/generated/kvstore.ts";
-import type { Mvcc } from "../mvcc.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import {
   baseOf,
   baseOfKey,

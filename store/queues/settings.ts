@@ -21,8 +21,8 @@ import {
   writeQueueSettings,
 } from "../../proto/generated/kvstore.ts";
 import { decodeRow } from "../decode_row.ts";
-import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import { baseOf, KIND, type QueueWriter, readStored } from "./keys.ts";
 import type { MessageIndex, QueueIndex } from "./message_index.ts";
 import { clearWindow } from "./rate_window.ts";

@@ -28,7 +28,7 @@ import type { Steps } from "../../base/resources/scheduler.ts";
 import { KEYS_PER_STEP, stepsOf } from "../../base/resources/work.ts";
 import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import { folderOf, folderRange } from "../../proto/formats/folder.ts";
-import type { ScanPart } from "../mvcc.ts";
+import type { ScanPart } from "../versions/mvcc.ts";
 import { isWithin, type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { PAGE_BYTES } from "./range_read.ts";
 import type { View } from "./view.ts";

@@ -12,8 +12,8 @@ import type { Steps } from "../../base/resources/scheduler.ts";
 import { type Meter, WORK } from "../../base/resources/work.ts";
 import { RankQueue } from "../../proto/formats/rank_queue.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
-import type { ScanOptions, ScanPart } from "../mvcc.ts";
 import type { Key, ReadPoint } from "../range.ts";
+import type { ScanOptions, ScanPart } from "../versions/mvcc.ts";
 import type { RangeSource } from "./range_read.ts";
 
 /**

@@ -14,7 +14,7 @@ import type {
   ListIndexesRequest,
   ListIndexesResponse,
 } from "../../proto/generated/kvstore.ts";
-import type { Footprint } from "../footprint.ts";
+import type { Footprint } from "../users/footprint.ts";
 import { isWithin, rangeAfter } from "../range.ts";
 import { decodeDefinition } from "../indexes/index_reader.ts";
 import { inherit } from "../indexes/inheritance.ts";

@@ -36,7 +36,7 @@ import type {
   QueryRequest,
   Range,
 } from "../../proto/generated/kvstore.ts";
-import type { Access } from "../footprint.ts";
+import type { Access } from "../users/footprint.ts";
 import { type KeyVersion, rangeOf, type ReadPoint } from "../range.ts";
 import { ENTRY_OVERHEAD_BYTES, type ResultOf } from "../result.ts";
 import { multikeyFieldsOf } from "../indexes/entries.ts";
@@ -49,7 +49,7 @@ import {
   recordKeyOfEntry,
 } from "../indexes/layout.ts";
 import { isRefusal } from "../rows.ts";
-import { readEntries } from "../values.ts";
+import { readEntries } from "../versions/values.ts";
 import { EntryMerge, type EntryRange } from "./entry_merge.ts";
 import type { RangeSource } from "./range_read.ts";
 

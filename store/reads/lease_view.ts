@@ -16,7 +16,7 @@ import {
 } from "../../proto/formats/deadline.ts";
 import type { LeaseInfo } from "../timers.ts";
 import type { Store } from "../../store.ts";
-import type { Access } from "../footprint.ts";
+import type { Access } from "../users/footprint.ts";
 import type { LeasedPage } from "../key_index/leased_keys.ts";
 import { isQueueKey } from "../queues/keys.ts";
 import { printableKey } from "../validate.ts";

@@ -16,7 +16,7 @@
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { KEYS_PER_STEP, workToCount } from "../../base/resources/work.ts";
-import type { Mvcc } from "../mvcc.ts";
+import type { Mvcc } from "../versions/mvcc.ts";
 import {
   type Key,
   type KeyVersion,
@@ -27,7 +27,7 @@ import {
 } from "../range.ts";
 import type { Entry, Range } from "../../proto/generated/kvstore.ts";
 import { ENTRY_OVERHEAD_BYTES } from "../result.ts";
-import { readEntries, readValues } from "../values.ts";
+import { readEntries, readValues } from "../versions/values.ts";
 import { type SortedPart, SortingPass } from "./sort.ts";
 
 /** A page ends with the entry that reaches this size. */

@@ -17,10 +17,10 @@ import type {
   Entry,
   ScanTenantsRequest,
 } from "../../proto/generated/kvstore.ts";
-import type { ScanPart } from "../mvcc.ts";
 import { type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { endOfGap } from "../tenant_gap.ts";
-import { readEntries } from "../values.ts";
+import type { ScanPart } from "../versions/mvcc.ts";
+import { readEntries } from "../versions/values.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
 import type { View } from "./view.ts";
 

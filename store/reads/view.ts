@@ -21,8 +21,8 @@ import { unwrapBounds } from "../../proto/formats/index_bounds.ts";
 import type { Filter } from "../../proto/formats/index_selection.ts";
 import { expiryOf } from "../key_index/deadline_order.ts";
 import type { SearchStep } from "../key_index/expiry_minutes.ts";
-import { slotsOf } from "../key_slots.ts";
-import type { KeyHistory } from "../key_history.ts";
+import { slotsOf } from "../budgets/key_slots.ts";
+import type { KeyHistory } from "../versions/key_history.ts";
 import type { LeasedKey } from "../key_index/leased_keys.ts";
 import {
   futureError,
@@ -30,7 +30,7 @@ import {
   type ListPage,
   type ScanOptions,
   type ScanPart,
-} from "../mvcc.ts";
+} from "../versions/mvcc.ts";
 import { hasOneShardKey, type KeyFilter } from "../ownership.ts";
 import {
   entryWith,
@@ -45,7 +45,7 @@ import type { IndexReader } from "../indexes/index_reader.ts";
 import type { FoundIndex } from "../indexes/inheritance.ts";
 import { isIndexKey } from "../indexes/layout.ts";
 import type { SomeValues } from "../rows.ts";
-import { readEntries } from "../values.ts";
+import { readEntries } from "../versions/values.ts";
 import type { IndexSource } from "./index_query.ts";
 import { RangeReader, type RangeSource } from "./range_read.ts";
 import type { VisibleKeys } from "./visible_keys.ts";

@@ -23,7 +23,7 @@ import {
   type ScanOptions,
   type ScanPart,
   type WatchEvent,
-} from "../mvcc.ts";
+} from "../versions/mvcc.ts";
 import type { Key, KeyVersion, ReadPoint } from "../range.ts";
 import type { Entry, Range } from "../../proto/generated/kvstore.ts";
 import type { SomeValues } from "../rows.ts";

@@ -5,7 +5,7 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { connect } from "../../mod.ts";
-import { Expiry } from "../../store/expiry.ts";
+import { Expiry } from "../../store/deletes/expiry.ts";
 import { wrap } from "../costs/counters.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { smallerLimits } from "../harness/limits.ts";

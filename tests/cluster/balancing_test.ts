@@ -6,7 +6,7 @@ import { Logger } from "../../base/monitoring/log.ts";
 import { Balancing } from "../../cluster/balancing.ts";
 import type { CatalogueChange } from "../../proto/generated/entry.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
-import { Catalogue, UNLIMITED } from "../../store/catalogue.ts";
+import { Catalogue, UNLIMITED } from "../../store/catalogue/catalogue.ts";
 import { emptyBase, TEST_LIMITS } from "../store/fake_rows.ts";
 
 const nodes = [{ id: "n1", address: "n1:50051" }];

@@ -2,7 +2,7 @@
 
 import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
 import { MIB } from "../../base/limits.ts";
-import { TRUSTED } from "../../store/caller.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
 import { Cluster } from "../sim/cluster.ts";
 import type { SimGroup } from "../sim/group.ts";

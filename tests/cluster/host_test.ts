@@ -9,7 +9,7 @@ import { Logger } from "../../base/monitoring/log.ts";
 import { StaleAddresses } from "../../cluster/stale_addresses.ts";
 import { breakDisks } from "../harness/broken_disk.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { TRUSTED } from "../../store/caller.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import { eventually } from "../harness/cluster.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { CLUSTER_NEEDS, needs, NODE_NEEDS, tempDir } from "../harness/needs.ts";

@@ -5,7 +5,7 @@ import { Moves } from "../../cluster/moves.ts";
 import { placementChange } from "../../cluster/placement/placement.ts";
 import type { ReadCallback } from "../../cluster/group/pending_reads.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
-import type { GroupPlacement } from "../../store/catalogue.ts";
+import type { GroupPlacement } from "../../store/catalogue/catalogue.ts";
 
 const HOST = "node1";
 

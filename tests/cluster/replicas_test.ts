@@ -5,7 +5,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import type { CatalogueChange } from "../../proto/generated/entry.ts";
-import { UNLIMITED } from "../../store/catalogue.ts";
+import { UNLIMITED } from "../../store/catalogue/catalogue.ts";
 import { Cluster } from "../sim/cluster.ts";
 import { SimFiles } from "../sim/directory.ts";
 import { withOtherHash } from "../sim/disk.ts";

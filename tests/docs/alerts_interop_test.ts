@@ -9,7 +9,7 @@ import { encode } from "../../base/encoding/protobuf.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { connect } from "../../client/client.ts";
 import { writeRestoreStep } from "../../proto/generated/entry.ts";
-import { UNLIMITED } from "../../store/catalogue.ts";
+import { UNLIMITED } from "../../store/catalogue/catalogue.ts";
 import { tzifFile } from "../base/time/tzif_file.ts";
 import {
   eventually,

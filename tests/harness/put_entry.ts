@@ -4,7 +4,7 @@
  * @module
  */
 
-import { TRUSTED } from "../../store/caller.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import type { LogEntry } from "../../replicate/message.ts";
 import { encodeCommand, encodeCommandBatch } from "../../store/command.ts";
 import type { PutOperation } from "../store/requests.ts";

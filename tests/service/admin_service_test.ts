@@ -1,8 +1,8 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import type { CatalogueChange } from "../../proto/generated/entry.ts";
-import { TRUSTED } from "../../store/caller.ts";
-import { UNLIMITED } from "../../store/catalogue.ts";
+import { UNLIMITED } from "../../store/catalogue/catalogue.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import { startSingle } from "./single.ts";
 
 const CALL = { caller: TRUSTED, timeoutMs: null };

@@ -2,7 +2,7 @@ import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { Logger } from "../../base/monitoring/log.ts";
 import { Audit, describeChange } from "../../service/audit.ts";
-import { ANONYMOUS } from "../../store/caller.ts";
+import { ANONYMOUS } from "../../store/users/caller.ts";
 
 function start() {
   const lines: string[] = [];

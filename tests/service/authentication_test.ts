@@ -13,7 +13,7 @@ import {
   createAccessToken,
 } from "../../service/authentication.ts";
 import { PasswordHasher } from "../../service/passwords.ts";
-import { Users } from "../../store/users.ts";
+import { Users } from "../../store/users/users.ts";
 import { NOBODY } from "../../base/tls/subject.ts";
 
 /** With the user ann, whose password is "right". */

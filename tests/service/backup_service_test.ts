@@ -7,8 +7,8 @@ import { describe } from "../../cluster/backup/frame.ts";
 import { FULL_BACKUP } from "../../cluster/backup/request.ts";
 import { Audit } from "../../service/audit.ts";
 import { BackupService } from "../../service/backup_service.ts";
-import { TRUSTED } from "../../store/caller.ts";
-import { UNLIMITED } from "../../store/catalogue.ts";
+import { UNLIMITED } from "../../store/catalogue/catalogue.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import { startSingle } from "./single.ts";
 
 const CALL = { caller: TRUSTED, timeoutMs: null };

@@ -17,7 +17,7 @@ import {
   type Database,
   type GroupPlacement,
   UNLIMITED,
-} from "../../store/catalogue.ts";
+} from "../../store/catalogue/catalogue.ts";
 
 function serviceWith(facts: Partial<RoutedService> = {}): RoutedService {
   return {

@@ -1,6 +1,6 @@
 /** The operations of the service on a single replica in memory. */
 
-import { ANONYMOUS } from "../../store/caller.ts";
+import { ANONYMOUS } from "../../store/users/caller.ts";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { GroupBudgets } from "../../base/resources/resources.ts";
 import { defaultSettings } from "../harness/settings.ts";
@@ -22,7 +22,7 @@ import {
 } from "../store/requests.ts";
 import { allSteps } from "../../base/resources/scheduler.ts";
 import { KEYS_PER_STEP } from "../../base/resources/work.ts";
-import { STEP_LIMITS } from "../../store/step_budget.ts";
+import { STEP_LIMITS } from "../../store/budgets/step_budget.ts";
 import { runCycle } from "../cluster/group/cycle.ts";
 import { QUEUE } from "../store/queues/queue_model.ts";
 

@@ -4,7 +4,7 @@ import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { MIB } from "../../base/limits.ts";
 import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import { leaseLayout } from "../../service/lease_keys.ts";
-import { TRUSTED } from "../../store/caller.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { grant, put } from "../store/requests.ts";

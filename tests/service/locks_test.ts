@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
 import { enter, type Place, waitUntilFirst } from "../../service/locks.ts";
-import { TRUSTED } from "../../store/caller.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import { eventually } from "../harness/cluster.ts";
 import { startSingle } from "./single.ts";
 

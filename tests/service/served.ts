@@ -18,7 +18,7 @@ import {
 } from "../../service/database_router.ts";
 import { ReplicaReader } from "../../service/replica_reader.ts";
 import { RequestSampler } from "../../service/top.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import type { servicesOf } from "./single.ts";
 
 type Services = ReturnType<typeof servicesOf>;

@@ -14,7 +14,7 @@ import { defaultSettings } from "../harness/settings.ts";
 import { Group } from "../../cluster/group/group.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { KeyValueService } from "../../service/key_value_service.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import type { InitialShard } from "../../store/ownership.ts";
 import {
   AdminService,

@@ -1,7 +1,7 @@
 /** The checks before a read or a write pause on a slow disk, and come to the same result. */
 
 import { assertEquals, assertLessOrEqual } from "@std/assert";
-import { type Caller, TRUSTED } from "../../store/caller.ts";
+import { type Caller, TRUSTED } from "../../store/users/caller.ts";
 import { countDuring, observe } from "../costs/counters.ts";
 import {
   ALL,

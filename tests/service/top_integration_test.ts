@@ -10,9 +10,9 @@ import {
 } from "../../proto/formats/shard_layout.ts";
 import { RequestSampler } from "../../service/top.ts";
 import { joinTops, type TopOrder } from "../../service/top_lists.ts";
-import { ANONYMOUS } from "../../store/caller.ts";
-import { all } from "../../store/footprint.ts";
 import { rangeOf } from "../../store/range.ts";
+import { ANONYMOUS } from "../../store/users/caller.ts";
+import { all } from "../../store/users/footprint.ts";
 import { clusterTest } from "../harness/cluster.ts";
 import { endpoints, run } from "../harness/dkv.ts";
 

@@ -7,11 +7,11 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { TRUSTED } from "../../store/caller.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import type { UserChange } from "../../proto/generated/entry.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
 import type { Result } from "../../store/result.ts";
-import { DELETE_WEB, permit, SET_UP } from "../store/permission_model.ts";
+import { DELETE_WEB, permit, SET_UP } from "../store/users/permission_model.ts";
 import type { SimGroup } from "./group.ts";
 import type { Random } from "./random.ts";
 import { must } from "./violation.ts";

@@ -7,7 +7,7 @@
  */
 
 import { trueWallMs } from "./clock.ts";
-import { type Caller, TRUSTED } from "../../store/caller.ts";
+import { type Caller, TRUSTED } from "../../store/users/caller.ts";
 import type { Request } from "../../store/command.ts";
 import { isOneKey, rangeAfter } from "../../store/range.ts";
 import type { Entry, Range } from "../../proto/generated/kvstore.ts";
@@ -17,12 +17,12 @@ import { allSteps } from "../../base/resources/scheduler.ts";
 import type { Group } from "../../cluster/group/group.ts";
 import { ownStatement } from "../../cluster/group/parallel_read.ts";
 import type { Result } from "../../store/result.ts";
-import type { Watch } from "../../store/watch.ts";
+import type { Watch } from "../../store/watches/watch.ts";
 import { attemptAt, type Failure, type Responder } from "./attempt.ts";
 import { textOf } from "./checks/states.ts";
 import { WatchCheck } from "./checks/watches.ts";
 import type { SimGroup } from "./group.ts";
-import { GUEST, WEB } from "../store/permission_model.ts";
+import { GUEST, WEB } from "../store/users/permission_model.ts";
 import {
   COUNTER,
   type Operation,

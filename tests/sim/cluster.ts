@@ -18,7 +18,7 @@ import {
   type CatalogueReader,
   DEFAULT,
   type GroupId,
-} from "../../store/catalogue.ts";
+} from "../../store/catalogue/catalogue.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
 import { Administrator } from "./administrator.ts";
 import { Backups } from "./checks/backups.ts";

@@ -19,7 +19,7 @@ import { textOf } from "./checks/states.ts";
 import type { Operation } from "./history.ts";
 import type { Oracle } from "./oracle.ts";
 import type { Random } from "./random.ts";
-import { DENO_KV_DATABASE as DATABASE } from "../store/permission_model.ts";
+import { DENO_KV_DATABASE as DATABASE } from "../store/users/permission_model.ts";
 import { must } from "./violation.ts";
 
 /** A counter that is only incremented, each time with a check. */

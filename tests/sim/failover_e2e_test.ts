@@ -6,7 +6,7 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import type { Settings } from "../../base/config.ts";
-import { TRUSTED } from "../../store/caller.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import { DkvError } from "../../base/errors.ts";
 import { nodeOfMember } from "../../cluster/peer/identity.ts";
 import { NO_OP } from "../../store/command.ts";

@@ -16,7 +16,7 @@ import type {
   MemberId,
   Message,
 } from "../../replicate/message.ts";
-import { type GroupId, UNLIMITED } from "../../store/catalogue.ts";
+import { type GroupId, UNLIMITED } from "../../store/catalogue/catalogue.ts";
 import { drawQuota } from "../store/queues/quota_model.ts";
 import { checkBounds } from "./checks/bounds.ts";
 import { Durability } from "./checks/durability.ts";

@@ -16,7 +16,7 @@ import { Logger } from "../../base/monitoring/log.ts";
 import { PendingSyncs } from "../../base/files/pending_syncs.ts";
 import { checkCause } from "./checks/elections.ts";
 import { Scheduler } from "../../base/resources/scheduler.ts";
-import { STEP_LIMITS } from "../../store/step_budget.ts";
+import { STEP_LIMITS } from "../../store/budgets/step_budget.ts";
 import { Bootstrap, type FinalDecision } from "../../cluster/bootstrap.ts";
 import { NodeHost } from "../../cluster/host.ts";
 import { StaleAddresses } from "../../cluster/stale_addresses.ts";

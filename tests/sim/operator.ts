@@ -10,7 +10,7 @@ import { hasCode } from "../../base/errors.ts";
 import { CLUSTER_VERSION_MAX, hasVersion14 } from "../../base/version.ts";
 import { hasQuorum } from "../../replicate/members.ts";
 import type { CatalogueChange } from "../../proto/generated/entry.ts";
-import { UNLIMITED } from "../../store/catalogue.ts";
+import { UNLIMITED } from "../../store/catalogue/catalogue.ts";
 import type { Cluster } from "./cluster.ts";
 import type { Machine } from "./machine.ts";
 import type { DatabasePlan } from "./plan.ts";

@@ -3,7 +3,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { MIB } from "../../base/limits.ts";
 import { placeNewGroups } from "../../cluster/placement/placement.ts";
-import { UNLIMITED } from "../../store/catalogue.ts";
+import { UNLIMITED } from "../../store/catalogue/catalogue.ts";
 import { Cluster } from "./cluster.ts";
 import { planOf } from "./plan.ts";
 

@@ -20,7 +20,10 @@ import type { Index, LogEntry } from "../../replicate/message.ts";
 import { toAppliedEntry } from "../../cluster/disk/applied_entry.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { type AppliedResult, EMPTY_STATE, type Store } from "../../store.ts";
-import { isProvisional, POSTPONED } from "../../store/command_budget.ts";
+import {
+  isProvisional,
+  POSTPONED,
+} from "../../store/budgets/command_budget.ts";
 import type { Result } from "../../store/result.ts";
 import { FakeRows } from "../store/fake_rows.ts";
 import { Model } from "../store/model.ts";

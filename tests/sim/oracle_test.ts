@@ -9,7 +9,7 @@ import { assert, assertEquals } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
 import { toAppliedEntry } from "../../cluster/disk/applied_entry.ts";
 import { EMPTY_STATE, type Result } from "../../store.ts";
-import { TRUSTED } from "../../store/caller.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import {
   encodeCommand,
   encodeCommandBatch,

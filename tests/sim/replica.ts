@@ -10,7 +10,10 @@ import type { HostedReplica } from "../../cluster/hosted_replica.ts";
 import type { ReadGate } from "../../cluster/group/read_gate.ts";
 import { Admission } from "../../service/admission.ts";
 import { gateOf } from "../../service/gate.ts";
-import { type CatalogueReader, DEFAULT } from "../../store/catalogue.ts";
+import {
+  type CatalogueReader,
+  DEFAULT,
+} from "../../store/catalogue/catalogue.ts";
 import { defaultSettings } from "../harness/settings.ts";
 import { QuotaModel } from "../store/queues/quota_model.ts";
 import type { SimDisk } from "./disk.ts";

@@ -1,6 +1,6 @@
 /**
- * The expected sessions of a store (`store/sessions.ts`): which writes it recognizes, which it
- * refuses, and which clients it forgets.
+ * The expected sessions of a store (`store/sessions/sessions.ts`): which writes it recognizes,
+ * which it refuses, and which clients it forgets.
  *
  * @module
  */

@@ -1,14 +1,14 @@
 import { allSteps } from "../../base/resources/scheduler.ts";
 import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
 import { BACKUP_ROLE } from "../../proto/formats/roles.ts";
-import type { Footprint } from "../../store/footprint.ts";
+import { LeaseIndex, Leases } from "../../store/deadlines/leases.ts";
 import { KeyIndex } from "../../store/key_index/key_index.ts";
-import { LeaseIndex, Leases } from "../../store/leases.ts";
+import type { Footprint } from "../../store/users/footprint.ts";
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
 import "../harness/seed.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
-import { type Caller, TRUSTED } from "../../store/caller.ts";
+import { type Caller, TRUSTED } from "../../store/users/caller.ts";
 import type { Request } from "../../store/command.ts";
 import type { Permission } from "../../proto/generated/entry.ts";
 import type {
@@ -17,9 +17,9 @@ import type {
   Range,
 } from "../../proto/generated/kvstore.ts";
 import { prefixRange } from "../../store/indexes/layout.ts";
-import { atOnce } from "../../store/maybe_steps.ts";
-import { StepBudget } from "../../store/step_budget.ts";
-import { Privileges } from "../../store/privileges.ts";
+import { atOnce } from "../../store/budgets/maybe_steps.ts";
+import { StepBudget } from "../../store/budgets/step_budget.ts";
+import { Privileges } from "../../store/users/privileges.ts";
 import {
   deletions,
   puts,

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { Digest } from "../../store/digest.ts";
+import { Digest } from "../../store/verification/digest.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import type { StoreBase } from "../../store/parts.ts";
 import { KIB, LIMITS } from "../../base/limits.ts";
@@ -29,7 +29,7 @@ import type {
 } from "../../store/rows.ts";
 import { FakeMessageRows } from "./fake_message_rows.ts";
 import { FakePageRows } from "./fake_page_rows.ts";
-import { FakeSessionRows } from "./fake_session_rows.ts";
+import { FakeSessionRows } from "./sessions/fake_session_rows.ts";
 import { loadStore } from "../harness/store.ts";
 
 /** The defaults for tests. */

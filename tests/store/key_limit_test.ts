@@ -3,8 +3,8 @@ import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvQueuePath } from "../../proto/formats/queue_path.ts";
-import { ANONYMOUS } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
+import { ANONYMOUS } from "../../store/users/caller.ts";
 import { startSingle } from "../service/single.ts";
 import { enqueue, put } from "./requests.ts";
 

@@ -7,7 +7,7 @@
 import { allSteps } from "../../base/resources/scheduler.ts";
 import type { ListOptions, ListPage, Store } from "../../store.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
-import { readEntries } from "../../store/values.ts";
+import { readEntries } from "../../store/versions/values.ts";
 
 export function listPage(
   { keys }: Pick<Store, "keys">,

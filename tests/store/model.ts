@@ -19,9 +19,9 @@ import type {
   QueriedRange,
   Range,
 } from "../../proto/generated/kvstore.ts";
-import { type Caller, TRUSTED } from "../../store/caller.ts";
-import { CatalogueModel } from "./catalogue_model.ts";
-import { PermissionModel } from "./permission_model.ts";
+import { type Caller, TRUSTED } from "../../store/users/caller.ts";
+import { CatalogueModel } from "./catalogue/catalogue_model.ts";
+import { PermissionModel } from "./users/permission_model.ts";
 import {
   deadlineOf,
   isDeadline,
@@ -31,7 +31,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { isWithin, type RangeOperation, targetOf } from "../../store/range.ts";
 import type { ListOptions, OperationResult, Result } from "../../store.ts";
 import { modelAtomicWrite } from "./denokv_model.ts";
-import { dueLeases, leasesEndedByEntry } from "./lease_ends.ts";
+import { dueLeases, leasesEndedByEntry } from "./deadlines/lease_ends.ts";
 import { del, type ModifyOperation, type PutOperation } from "./requests.ts";
 
 export interface ModelEvent {

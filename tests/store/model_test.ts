@@ -1,4 +1,4 @@
-import { ANONYMOUS } from "../../store/caller.ts";
+import { ANONYMOUS } from "../../store/users/caller.ts";
 import { assertEquals, assertGreater, assertThrows } from "@std/assert";
 import { serialize } from "node:v8";
 import fc from "fast-check";
@@ -14,7 +14,7 @@ import type {
 } from "../../proto/generated/kvstore.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import { DkvError } from "../../base/errors.ts";
-import { atOnce } from "../../store/maybe_steps.ts";
+import { atOnce } from "../../store/budgets/maybe_steps.ts";
 import { EMPTY_STATE, type Rows, type Store } from "../../store.ts";
 import {
   catalogueChanges,
@@ -31,7 +31,7 @@ import { stamp } from "./denokv_model.ts";
 import { listPage } from "./list_page.ts";
 import { Model, type ModelEvent } from "./model.ts";
 import type { RestoreStep } from "../../proto/generated/entry.ts";
-import { shownCatalogue } from "./catalogue_model.ts";
+import { shownCatalogue } from "./catalogue/catalogue_model.ts";
 import {
   ALL,
   applyEntry,

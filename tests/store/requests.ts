@@ -22,10 +22,10 @@ import {
   noGrowth,
   type Prediction,
 } from "../../store/indexes/growth.ts";
-import { encodeBlocks } from "../../store/restore_block.ts";
+import { encodeBlocks } from "../../store/restore/restore_block.ts";
 import { type Applied, applyAtOnce } from "../harness/store.ts";
 import type { Result, Rows, Store } from "../../store.ts";
-import { ANONYMOUS, type Caller } from "../../store/caller.ts";
+import { ANONYMOUS, type Caller } from "../../store/users/caller.ts";
 import type { Request, TransactRequest } from "../../store/command.ts";
 import type {
   Permission,

@@ -16,14 +16,14 @@ import { INITIAL_WIDTH } from "../../proto/formats/shard_layout.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { KeyLookups } from "../../service/key_lookups.ts";
 import { EMPTY_STATE, Store, type WatchEvent } from "../../store.ts";
-import { TRUSTED } from "../../store/caller.ts";
+import { TRUSTED } from "../../store/users/caller.ts";
 import type { Request } from "../../store/command.ts";
-import { accessesOf } from "../../store/footprint.ts";
+import { accessesOf } from "../../store/users/footprint.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import { SortedPage } from "../../store/lsm/sorted_page.ts";
 import { query } from "../../store/operations/read_only_transaction.ts";
 import { commandOf } from "../../store/operations/table.ts";
-import { STEP_LIMITS } from "../../store/step_budget.ts";
+import { STEP_LIMITS } from "../../store/budgets/step_budget.ts";
 import { readOf } from "../../store/range.ts";
 import { browse } from "../../store/reads/browse.ts";
 import { HistoryView } from "../../store/reads/history.ts";
@@ -43,7 +43,7 @@ import {
   put,
   transact,
 } from "./requests.ts";
-import { watchersOf } from "./watchers.ts";
+import { watchersOf } from "./watches/watchers.ts";
 
 const READ_MS = 5;
 /** A step can't end within one search, which reads a few pages of each layer. */

@@ -10,7 +10,7 @@ import {
   type TransactRequest,
 } from "../../store/command.ts";
 import type { Operation } from "../../proto/generated/kvstore.ts";
-import { ANONYMOUS } from "../../store/caller.ts";
+import { ANONYMOUS } from "../../store/users/caller.ts";
 import { atomic, get, put, transact } from "./requests.ts";
 
 const OPTIONS = { transactionOperationsMax: 128 };

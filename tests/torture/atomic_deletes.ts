@@ -24,7 +24,7 @@ const options = optionsOf({
   /** The size of each key. */
   bytes: 100,
 });
-/** See `store/delete_cost.ts`. */
+/** See `store/deletes/delete_cost.ts`. */
 const count = Math.floor(
   LIMITS.derivedBytesMax / 2 / (options.bytes + ENTRY_OVERHEAD_BYTES),
 );

@@ -3,7 +3,7 @@ import { allSteps, Scheduler } from "../../../base/resources/scheduler.ts";
 import { STEP_READ_MS, StepTimer } from "../../../base/resources/step_timer.ts";
 import { SYSTEM_CLOCK } from "../../../base/time/clock.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
-import { readValues } from "../../../store/values.ts";
+import { readValues } from "../../../store/versions/values.ts";
 
 Deno.test("step timer: each step has its own time, and work outside of steps waits for the event loop", () => {
   const later: (() => void)[] = [];

@@ -6,7 +6,7 @@ import {
 } from "../../../client/admin/replica_advice.ts";
 import type { DatabaseInfo } from "../../../client/databases/databases.ts";
 import { fatalZonesOf } from "../../../cluster/placement/placement.ts";
-import { UNLIMITED } from "../../../store/catalogue.ts";
+import { UNLIMITED } from "../../../store/catalogue/catalogue.ts";
 import { ModelCluster } from "../../balance/cluster.ts";
 
 /** A database with one shard for each number in `present`. */

@@ -20,7 +20,7 @@ import { SocketChannel } from "../../../client/transport/socket_channel.ts";
 import { readPipelineRequest } from "../../../proto/generated/kvstore.ts";
 import { IndexLifecycle } from "../../../store/indexes/lifecycle.ts";
 import { Run } from "../../../store/lsm/run.ts";
-import { Mvcc } from "../../../store/mvcc.ts";
+import { Mvcc } from "../../../store/versions/mvcc.ts";
 import { newSortedSet, type SortedSet } from "../../../store/queues/head.ts";
 import { countDuring, Counts, observe, wrap } from "../../costs/counters.ts";
 

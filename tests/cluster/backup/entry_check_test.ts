@@ -13,7 +13,6 @@ import { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
 import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
-import { TRUSTED } from "../../../store/caller.ts";
 import {
   encodeCommand,
   encodeCommandBatch,
@@ -21,6 +20,7 @@ import {
 } from "../../../store/command.ts";
 import { ALL_ENTRIES, entryKey } from "../../../store/indexes/layout.ts";
 import type { Key } from "../../../store/range.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { needs, tempDir } from "../../harness/needs.ts";
 import {

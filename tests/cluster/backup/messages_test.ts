@@ -20,8 +20,8 @@ import {
   type MessageRow,
   readMessageNote,
 } from "../../../proto/generated/entry.ts";
-import { TRUSTED } from "../../../store/caller.ts";
 import { decodeRow } from "../../../store/decode_row.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import { directoryTest } from "../../harness/needs.ts";
 import { SEED } from "../../harness/seed.ts";
 import { Random } from "../../sim/random.ts";

@@ -11,7 +11,7 @@ import {
   writeRestoreStep,
 } from "../../../proto/generated/entry.ts";
 import { KEY_VALUE_METHODS } from "../../../proto/generated/kvstore_client.ts";
-import { UNLIMITED } from "../../../store/catalogue.ts";
+import { UNLIMITED } from "../../../store/catalogue/catalogue.ts";
 import {
   clusterTest,
   eventually,

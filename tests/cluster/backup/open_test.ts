@@ -40,7 +40,7 @@ import { LIMITS } from "../../../base/limits.ts";
 import { ALL_ROWS, RowRemoval } from "../../../cluster/group/compaction.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { EMPTY_STATE } from "../../../store.ts";
-import { TRUSTED } from "../../../store/caller.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import type { UserChange } from "../../../proto/generated/entry.ts";
 import { directoryTest, needs, ROOT, tempDir } from "../../harness/needs.ts";

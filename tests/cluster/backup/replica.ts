@@ -26,7 +26,7 @@ import {
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import type { RestoreStep } from "../../../proto/generated/entry.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
-import { TRUSTED } from "../../../store/caller.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import { childState, type InitialShard } from "../../../store/ownership.ts";
 import { applyOne } from "../../store/requests.ts";

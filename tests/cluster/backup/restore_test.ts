@@ -10,9 +10,9 @@ import {
   onlyDatabase,
   restoreBackup,
 } from "../../../cluster/backup/restore.ts";
-import { UNLIMITED } from "../../../store/catalogue.ts";
-import type { StepOf } from "../../../store/restore.ts";
-import { placeBlocks } from "../../../store/restore_block.ts";
+import { UNLIMITED } from "../../../store/catalogue/catalogue.ts";
+import type { StepOf } from "../../../store/restore/restore.ts";
+import { placeBlocks } from "../../../store/restore/restore_block.ts";
 import { emptyStore } from "../../store/fake_rows.ts";
 import { applyEntry, put } from "../../store/requests.ts";
 import { restoreInto } from "./replica.ts";

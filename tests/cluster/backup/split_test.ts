@@ -14,7 +14,7 @@ import {
 } from "../../../cluster/backup/section.ts";
 import { INITIAL_WIDTH } from "../../../proto/formats/shard_layout.ts";
 import { writeStoredDatabase } from "../../../proto/generated/entry.ts";
-import { UNLIMITED } from "../../../store/catalogue.ts";
+import { UNLIMITED } from "../../../store/catalogue/catalogue.ts";
 import type { Request } from "../../../store/command.ts";
 import { directoryTest } from "../../harness/needs.ts";
 import { put } from "../../store/requests.ts";

@@ -1,7 +1,7 @@
 /** Three replicas of a group, with a network in which messages can be lost. */
 
 import { TestStorage } from "../disk/storage.ts";
-import { ANONYMOUS } from "../../../store/caller.ts";
+import { ANONYMOUS } from "../../../store/users/caller.ts";
 import {
   assert,
   assertEquals,

@@ -1,5 +1,5 @@
 import { Budget } from "../../../base/resources/budget.ts";
-import { ANONYMOUS } from "../../../store/caller.ts";
+import { ANONYMOUS } from "../../../store/users/caller.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import {
   decodeCommand,
@@ -13,7 +13,7 @@ import {
   type ProposalsOptions,
   shareWithEntry,
 } from "../../../cluster/group/proposals.ts";
-import { growsStore } from "../../../store/footprint.ts";
+import { growsStore } from "../../../store/users/footprint.ts";
 import { commandOf } from "../../../store/operations/table.ts";
 import { put } from "../../harness/put_entry.ts";
 import type { Result } from "../../../store/result.ts";

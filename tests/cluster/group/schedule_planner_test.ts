@@ -5,7 +5,7 @@ import type { Request } from "../../../store/command.ts";
 import type { Result } from "../../../store/result.ts";
 import { emptyStore, TEST_LIMITS } from "../../store/fake_rows.ts";
 import { messagesIn, QUEUE } from "../../store/queues/queue_model.ts";
-import { ANONYMOUS } from "../../../store/caller.ts";
+import { ANONYMOUS } from "../../../store/users/caller.ts";
 import { applyEntry, enqueue, transact } from "../../store/requests.ts";
 import { applyAtOnce, loadStore } from "../../harness/store.ts";
 

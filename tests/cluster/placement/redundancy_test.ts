@@ -8,7 +8,7 @@ import {
   type ReplicaReport,
 } from "../../../cluster/placement/redundancy.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
-import { Catalogue, UNLIMITED } from "../../../store/catalogue.ts";
+import { Catalogue, UNLIMITED } from "../../../store/catalogue/catalogue.ts";
 
 /** A node without troubles, which leads no group. */
 const HEALTHY = {

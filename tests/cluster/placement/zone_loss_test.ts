@@ -16,7 +16,7 @@ import {
   simpleConfiguration,
 } from "../../../replicate/members.ts";
 import type { Configuration } from "../../../replicate/message.ts";
-import { Catalogue, UNLIMITED } from "../../../store/catalogue.ts";
+import { Catalogue, UNLIMITED } from "../../../store/catalogue/catalogue.ts";
 import { emptyBase } from "../../store/fake_rows.ts";
 
 const EMPTY_STATUS = nodeStatusOf(readStatusResponse(new Reader(NO_BYTES)));

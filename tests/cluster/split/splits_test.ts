@@ -5,7 +5,7 @@
 
 import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
 import { INITIAL_WIDTH } from "../../../proto/formats/shard_layout.ts";
-import { type GroupId, UNLIMITED } from "../../../store/catalogue.ts";
+import { type GroupId, UNLIMITED } from "../../../store/catalogue/catalogue.ts";
 import { Cluster } from "../../sim/cluster.ts";
 import type { Machine } from "../../sim/machine.ts";
 import { planOf, SPLIT_DATABASE as NAME } from "../../sim/plan.ts";

@@ -10,7 +10,7 @@ import type {
   CatalogueChange,
   SplitStep,
 } from "../../../proto/generated/entry.ts";
-import { Catalogue, UNLIMITED } from "../../../store/catalogue.ts";
+import { Catalogue, UNLIMITED } from "../../../store/catalogue/catalogue.ts";
 import { emptyBase, TEST_LIMITS } from "../../store/fake_rows.ts";
 
 const HOSTS = ["n1", "n2", "n3"];

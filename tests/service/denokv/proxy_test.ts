@@ -5,7 +5,7 @@ import { Buffer } from "node:buffer";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
 import { setting, Wire } from "./wire.ts";
 import { startSingle } from "../single.ts";
-import { TRUSTED } from "../../../store/caller.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import { serve } from "../served.ts";
 
 const WRITE = { mutations: [setting("A", Buffer.of(1))] };

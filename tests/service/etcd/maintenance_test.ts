@@ -2,7 +2,7 @@
 
 import { assertGreaterOrEqual } from "@std/assert";
 import { clearImmediate, setImmediate } from "node:timers";
-import { TRUSTED } from "../../../store/caller.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { startSingle } from "../single.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";

@@ -98,8 +98,8 @@ async function checkVitastor(address: string): Promise<void> {
 }
 
 /**
- * etcd3gw 2.7.0 and etcd-cpp-apiv3 0.15.4 never resume a watch. `tests/store/watch_test.ts` has an
- * outage of an hour.
+ * etcd3gw 2.7.0 and etcd-cpp-apiv3 0.15.4 never resume a watch. `tests/store/watches/watch_test.ts`
+ * has an outage of an hour.
  */
 async function checkOutage(cluster: TestCluster): Promise<void> {
   const [cutOff = "", other = ""] = await cluster.followers();

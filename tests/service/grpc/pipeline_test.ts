@@ -1,7 +1,7 @@
 /** The `Pipeline` stream, on a single replica in memory. */
 
 import { OperationCounts } from "../../../service/server/operation_counts.ts";
-import { ANONYMOUS, TRUSTED } from "../../../store/caller.ts";
+import { ANONYMOUS, TRUSTED } from "../../../store/users/caller.ts";
 import { assert, assertEquals } from "@std/assert";
 import { EventEmitter } from "node:events";
 import { setImmediate } from "node:timers";

@@ -14,7 +14,7 @@ import { openBackup } from "../../../cluster/backup/open.ts";
 import { fullSection } from "../../../cluster/backup/section.ts";
 import { toAppliedEntry } from "../../../cluster/disk/applied_entry.ts";
 import type { RestoreStep } from "../../../proto/generated/entry.ts";
-import { DEFAULT } from "../../../store/catalogue.ts";
+import { DEFAULT } from "../../../store/catalogue/catalogue.ts";
 import { encoded, sendRestore } from "../../cluster/backup/replica.ts";
 import { tempDir } from "../../harness/needs.ts";
 import { FakeRows } from "../../store/fake_rows.ts";

@@ -6,8 +6,8 @@
  */
 
 import { LIMITS } from "../../../base/limits.ts";
-import { DEFAULT } from "../../../store/catalogue.ts";
-import { activeSessionsMax } from "../../../store/sessions.ts";
+import { DEFAULT } from "../../../store/catalogue/catalogue.ts";
+import { activeSessionsMax } from "../../../store/sessions/sessions.ts";
 import type { SimReplica } from "../replica.ts";
 import { must } from "../violation.ts";
 

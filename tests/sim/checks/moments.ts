@@ -7,7 +7,7 @@
 
 import { DkvError } from "../../../base/errors.ts";
 import type { ReadGate } from "../../../cluster/group/read_gate.ts";
-import { TRUSTED } from "../../../store/caller.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import type { SimReplica } from "../replica.ts";
 import type { LogEntry } from "../../../replicate/message.ts";
 import { locateSteps } from "../../../service/grpc/history.ts";

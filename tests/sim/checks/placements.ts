@@ -11,7 +11,7 @@ import type {
   CatalogueReader,
   GroupId,
   GroupPlacement,
-} from "../../../store/catalogue.ts";
+} from "../../../store/catalogue/catalogue.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Machine } from "../machine.ts";
 import { must } from "../violation.ts";

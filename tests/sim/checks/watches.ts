@@ -9,7 +9,7 @@
 import type { Key } from "../../../store/range.ts";
 import type { Range } from "../../../proto/generated/kvstore.ts";
 import type { WatchEvent } from "../../../store.ts";
-import { isPart } from "../../../store/watch.ts";
+import { isPart } from "../../../store/watches/watch.ts";
 import type { Oracle } from "../oracle.ts";
 import { must } from "../violation.ts";
 import { isSameEntry, show } from "./states.ts";

@@ -7,7 +7,7 @@
 
 import { toAppliedEntry } from "../../../cluster/disk/applied_entry.ts";
 import type { Splitting } from "../../../proto/generated/entry.ts";
-import type { GroupId } from "../../../store/catalogue.ts";
+import type { GroupId } from "../../../store/catalogue/catalogue.ts";
 import type { Cluster } from "../cluster.ts";
 import { strike } from "../faults.ts";
 import type { Machine } from "../machine.ts";

@@ -19,7 +19,7 @@ import {
   fullSection,
   incrementalSection,
 } from "../../../cluster/backup/section.ts";
-import { DEFAULT, type GroupId } from "../../../store/catalogue.ts";
+import { DEFAULT, type GroupId } from "../../../store/catalogue/catalogue.ts";
 import { trueWallMs } from "../clock.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SimGroup } from "../group.ts";

@@ -17,11 +17,11 @@ import {
 } from "../../../proto/formats/shard_layout.ts";
 import type { Entry, WriteId } from "../../../proto/generated/kvstore.ts";
 import { revertRequest } from "../../../service/grpc/history.ts";
-import { ANONYMOUS, type Caller } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import { type Key, rangeOf } from "../../../store/range.ts";
 import { recordsAccess } from "../../../store/reads/index_query.ts";
 import type { Result } from "../../../store/result.ts";
+import { ANONYMOUS, type Caller } from "../../../store/users/caller.ts";
 import { delBatch, nextBatch } from "../../store/requests.ts";
 import { attemptAt, type Failure } from "../attempt.ts";
 import type { Cluster } from "../cluster.ts";

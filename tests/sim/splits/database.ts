@@ -13,7 +13,7 @@ import {
   rangeOfShard,
   type ShardLayout,
 } from "../../../proto/formats/shard_layout.ts";
-import type { Database, GroupId } from "../../../store/catalogue.ts";
+import type { Database, GroupId } from "../../../store/catalogue/catalogue.ts";
 import { indexQuery } from "../../store/requests.ts";
 import { answerOf } from "../../store/indexes/index_model.ts";
 import { View } from "../../../store/reads/view.ts";

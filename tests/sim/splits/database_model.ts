@@ -17,12 +17,15 @@ import type {
   WriteId,
 } from "../../../proto/generated/kvstore.ts";
 import type { Store } from "../../../store.ts";
+import {
+  AWAITS_EXPIRY,
+  POSTPONED,
+} from "../../../store/budgets/command_budget.ts";
 import type {
   DeleteOperation,
   Request,
   TransactRequest,
 } from "../../../store/command.ts";
-import { AWAITS_EXPIRY, POSTPONED } from "../../../store/command_budget.ts";
 import { isOneKey, type Key } from "../../../store/range.ts";
 import type { OperationResult, Result } from "../../../store/result.ts";
 import type { LeaseTimes } from "../checks/leases.ts";

@@ -9,7 +9,7 @@ import { hasCode } from "../../../base/errors.ts";
 import type { Group } from "../../../cluster/group/group.ts";
 import type { Quota } from "../../../proto/generated/kvstore.ts";
 import { QuotaCheck } from "../../../service/quota.ts";
-import { UNLIMITED } from "../../../store/catalogue.ts";
+import { UNLIMITED } from "../../../store/catalogue/catalogue.ts";
 import { commandOf } from "../../../store/operations/table.ts";
 import { predicted, type PutOperation } from "../../store/requests.ts";
 import type { Cluster } from "../cluster.ts";

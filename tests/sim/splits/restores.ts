@@ -21,8 +21,8 @@ import {
 } from "../../../proto/formats/shard_layout.ts";
 import type { RestoreStep } from "../../../proto/generated/entry.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
-import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import { append, encoded, progressOf } from "../../cluster/backup/replica.ts";
 import { tempDir } from "../../harness/needs.ts";
 import { FakeRows } from "../../store/fake_rows.ts";

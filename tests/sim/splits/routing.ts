@@ -11,7 +11,7 @@ import {
   type ShardName,
   type ShardRange,
 } from "../../../proto/formats/shard_layout.ts";
-import type { Caller } from "../../../store/caller.ts";
+import type { Caller } from "../../../store/users/caller.ts";
 import type { SimGroup } from "../group.ts";
 import type { ShardOracle } from "./shard_oracle.ts";
 

@@ -12,7 +12,7 @@ import type { ShardRange } from "../../../proto/formats/shard_layout.ts";
 import type { Split } from "../../../proto/generated/entry.ts";
 import type { Index, LogEntry } from "../../../replicate/message.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
-import type { GroupId } from "../../../store/catalogue.ts";
+import type { GroupId } from "../../../store/catalogue/catalogue.ts";
 import { childState, type InitialShard } from "../../../store/ownership.ts";
 import { FakeRows } from "../../store/fake_rows.ts";
 import { isSameEntry, listAll, show } from "../checks/states.ts";

@@ -12,7 +12,7 @@ import {
   successorsOf,
 } from "../../../proto/formats/shard_layout.ts";
 import type { WatchEvent } from "../../../store.ts";
-import type { Watch } from "../../../store/watch.ts";
+import type { Watch } from "../../../store/watches/watch.ts";
 import { WatchCheck } from "../checks/watches.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Random } from "../random.ts";

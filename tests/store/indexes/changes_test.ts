@@ -9,17 +9,17 @@ import {
 } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { atOnce } from "../../../store/maybe_steps.ts";
+import { atOnce } from "../../../store/budgets/maybe_steps.ts";
 import { translateError } from "../../../cluster/disk/errors.ts";
 import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
 import type { Index, WriteId } from "../../../proto/generated/kvstore.ts";
 import type { Result, Store } from "../../../store.ts";
-import { encodeMeta } from "../../../store/block_meta.ts";
-import type { StepOf } from "../../../store/restore.ts";
-import { encodeBlocks } from "../../../store/restore_block.ts";
-import { TRUSTED } from "../../../store/caller.ts";
+import { encodeMeta } from "../../../store/versions/block_meta.ts";
+import type { StepOf } from "../../../store/restore/restore.ts";
+import { encodeBlocks } from "../../../store/restore/restore_block.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import type { Request } from "../../../store/command.ts";
-import { accessesOf, largestSum } from "../../../store/footprint.ts";
+import { accessesOf, largestSum } from "../../../store/users/footprint.ts";
 import { commandOf } from "../../../store/operations/table.ts";
 import { Coverage } from "../../../store/indexes/coverage.ts";
 import {

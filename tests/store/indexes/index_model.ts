@@ -17,7 +17,7 @@ import { allSteps } from "../../../base/resources/scheduler.ts";
 import { stepsOf } from "../../../base/resources/work.ts";
 import type * as api from "../../../proto/generated/kvstore.ts";
 import { EMPTY_STATE, type Result, type Store } from "../../../store.ts";
-import { TRUSTED } from "../../../store/caller.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import { queryIndex } from "../../../store/reads/index_query.ts";
 import { View } from "../../../store/reads/view.ts";

@@ -133,7 +133,7 @@ export const TREE_MUTANTS: readonly (Mutant & { assertion: string })[] = [
   {
     name: "version-appended-twice",
     what: "a version replaces itself",
-    file: "store/mvcc.ts",
+    file: "store/versions/mvcc.ts",
     find: "recordOf(row, value.length), record)",
     replace: "recordOf(row, value.length), recordOf(row, value.length))",
     assertion: "Versions out of order",
@@ -160,7 +160,7 @@ export const TREE_MUTANTS: readonly (Mutant & { assertion: string })[] = [
   {
     name: "horizon-moves-back",
     what: "a compaction sets the horizon twice, the second time too low",
-    file: "store/compactor.ts",
+    file: "store/deletes/compactor.ts",
     find: "this.#index.forgetReplaced(wanted);",
     replace:
       "this.#index.forgetReplaced(wanted); this.#index.forgetReplaced(wanted - 1);",

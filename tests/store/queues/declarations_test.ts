@@ -8,7 +8,7 @@ import {
 import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
 import type * as api from "../../../proto/generated/kvstore.ts";
 import { Store } from "../../../store.ts";
-import { TRUSTED } from "../../../store/caller.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import { childState } from "../../../store/ownership.ts";
 import { EMPTY_STATE } from "../../../store/rows.ts";

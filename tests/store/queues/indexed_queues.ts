@@ -6,9 +6,9 @@
  */
 
 import { NO_BYTES } from "../../../base/encoding/protobuf.ts";
-import { Digest } from "../../../store/digest.ts";
+import { Digest } from "../../../store/verification/digest.ts";
 import { StoreLoader } from "../../../store/store_loader.ts";
-import { StepBudget } from "../../../store/step_budget.ts";
+import { StepBudget } from "../../../store/budgets/step_budget.ts";
 import { EMPTY_HEAD, type Head } from "../../../store/queues/head.ts";
 import { MessageIndex } from "../../../store/queues/message_index.ts";
 import { EMPTY_STATE } from "../../../store/rows.ts";

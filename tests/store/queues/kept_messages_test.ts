@@ -5,9 +5,9 @@ import { LIMITS, MIB } from "../../../base/limits.ts";
 import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
 import type * as api from "../../../proto/generated/kvstore.ts";
 import { Store } from "../../../store.ts";
-import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import { EMPTY_STATE } from "../../../store/rows.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { FakeRows, TEST_LIMITS } from "../fake_rows.ts";
 import {

@@ -9,7 +9,7 @@ import {
 import { INITIAL_WIDTH } from "../../../proto/formats/shard_layout.ts";
 import { declarationOf, EVERY_TENANT } from "../../../proto/formats/tenant.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
-import { TRUSTED } from "../../../store/caller.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import { Random } from "../../sim/random.ts";
 import { FakeRows } from "../fake_rows.ts";

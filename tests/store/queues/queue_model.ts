@@ -20,7 +20,7 @@ import {
 import type { Request } from "../../../store/command.ts";
 import { baseOf, KIND } from "../../../store/queues/keys.ts";
 import { FakeRows } from "../fake_rows.ts";
-import { dueLeases, leasesEndedByEntry } from "../lease_ends.ts";
+import { dueLeases, leasesEndedByEntry } from "../deadlines/lease_ends.ts";
 import { outcome } from "../requests.ts";
 import { HandOutModel, type ListenerRoom } from "./hand_out_model.ts";
 import {

@@ -9,7 +9,7 @@ import { denoKvQueuePath } from "../../../proto/formats/queue_path.ts";
 import type { ScheduleRequest } from "../../../proto/generated/kvstore.ts";
 import type { Store } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
-import { spaceNeedOf } from "../../../store/footprint.ts";
+import { spaceNeedOf } from "../../../store/users/footprint.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
 import { emptyStore } from "../fake_rows.ts";
 import { messagesIn, QUEUE } from "./queue_model.ts";

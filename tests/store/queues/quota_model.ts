@@ -12,7 +12,7 @@ import { LIMITS } from "../../../base/limits.ts";
 import type * as api from "../../../proto/generated/kvstore.ts";
 import { QuotaCheck } from "../../../service/quota.ts";
 import type { Store } from "../../../store.ts";
-import { DEFAULT, UNLIMITED } from "../../../store/catalogue.ts";
+import { DEFAULT, UNLIMITED } from "../../../store/catalogue/catalogue.ts";
 import type { Request } from "../../../store/command.ts";
 import { commandOf } from "../../../store/operations/table.ts";
 import type { Random } from "../../sim/random.ts";

@@ -22,12 +22,12 @@ import type {
   QueryRequest,
 } from "../../../proto/generated/kvstore.ts";
 import { EMPTY_STATE, type Store } from "../../../store.ts";
-import { TRUSTED } from "../../../store/caller.ts";
+import { TRUSTED } from "../../../store/users/caller.ts";
 import type { Request, TransactRequest } from "../../../store/command.ts";
-import type { Footprint } from "../../../store/footprint.ts";
+import type { Footprint } from "../../../store/users/footprint.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
-import { atOnce } from "../../../store/maybe_steps.ts";
-import { STEP_LIMITS } from "../../../store/step_budget.ts";
+import { atOnce } from "../../../store/budgets/maybe_steps.ts";
+import { STEP_LIMITS } from "../../../store/budgets/step_budget.ts";
 import { listIndexes } from "../../../store/reads/index_list.ts";
 import { queryIndex } from "../../../store/reads/index_query.ts";
 import { query } from "../../../store/operations/read_only_transaction.ts";

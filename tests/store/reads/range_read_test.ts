@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import "../../harness/seed.ts";
-import { ANONYMOUS } from "../../../store/caller.ts";
+import { ANONYMOUS } from "../../../store/users/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import type { Operation } from "../../../proto/generated/kvstore.ts";
 import { DkvError } from "../../../base/errors.ts";

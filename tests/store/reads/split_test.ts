@@ -12,7 +12,7 @@ import {
   positionOfLatin1,
 } from "../../../proto/formats/shard_layout.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
-import { type Caller, TRUSTED } from "../../../store/caller.ts";
+import { type Caller, TRUSTED } from "../../../store/users/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import { childState } from "../../../store/ownership.ts";
 import { type Key, rangeAfter, readOf } from "../../../store/range.ts";
@@ -20,7 +20,7 @@ import type { Range } from "../../../proto/generated/kvstore.ts";
 import { browse, rangeBelow } from "../../../store/reads/browse.ts";
 import { HistoryView } from "../../../store/reads/history.ts";
 import { View } from "../../../store/reads/view.ts";
-import { Watchers, type WatchOptions } from "../../../store/watch.ts";
+import { Watchers, type WatchOptions } from "../../../store/watches/watch.ts";
 import { FakeRows, TEST_LIMITS } from "../fake_rows.ts";
 import { ALL, applyEntry, del, put } from "../requests.ts";
 import { loadStore } from "../../harness/store.ts";

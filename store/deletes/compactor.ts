@@ -1,0 +1,185 @@
+/**
+ * Discards old versions in two stages. A command in the log raises the compact revision, which
+ * makes the older revisions unreadable on all replicas at once. Each replica then removes the
+ * versions from its index and its disk in small steps, whenever it has time.
+ *
+ * @module
+ */
+
+import type { Mutable } from "../../base/encoding/protobuf.ts";
+import { assert } from "../../base/errors.ts";
+import { isIndexKey, prefixRange } from "../indexes/layout.ts";
+import type { KeyIndex } from "../key_index/key_index.ts";
+import { changedAfter } from "../lsm/tree_reader.ts";
+import type { Ownership } from "../ownership.ts";
+import type { Key } from "../range.ts";
+import type { Rows, StoreState } from "../rows.ts";
+import {
+  type DeletedSpan,
+  spanOf,
+  summarize,
+  withoutNames,
+} from "../versions/removed_deletes.ts";
+
+/** What {@linkcode Compactor} needs from the store. */
+export interface CompactorNeeds {
+  readonly index: Pick<
+    KeyIndex,
+    "obsoleteRows" | "forgetReplaced" | "rowRemoved" | "mergeIfBehind" | "visit"
+  >;
+  readonly rows: Pick<Rows, "removeVersions">;
+  readonly state: Mutable<
+    Pick<
+      StoreState,
+      | "revision"
+      | "compactRevision"
+      | "watchableRevision"
+      | "removedDeletes"
+      | "physicalRevision"
+      | "physicalPosition"
+    >
+  >;
+  readonly ownership: Pick<Ownership, "historyFilter">;
+}
+
+export class Compactor {
+  readonly #index: CompactorNeeds["index"];
+  readonly #rows: CompactorNeeds["rows"];
+  readonly #state: CompactorNeeds["state"];
+  readonly #ownership: CompactorNeeds["ownership"];
+  /** The positions that the current removal has yet to take; null before its first step. */
+  #positions: Iterator<number | null, undefined> | null = null;
+  /** The positions that it has taken, and whose rows are still on the disk. */
+  #taken: number[] = [];
+
+  constructor(store: CompactorNeeds) {
+    this.#index = store.index;
+    this.#rows = store.rows;
+    this.#state = store.state;
+    this.#ownership = store.ownership;
+  }
+
+  /** Forgets all compactions. A restore calls this after it has removed all rows. */
+  clear(): void {
+    this.#positions = null;
+    this.#taken = [];
+    const state = this.#state;
+    state.compactRevision = state.physicalRevision = state.physicalPosition = 0;
+  }
+
+  /**
+   * Makes the revisions before `revision` unreadable. `removeCompacted` removes their rows later.
+   * If the store hasn't reached `revision`, it jumps there. After an automatic compaction, a watch
+   * of keys that haven't changed may still start at an older revision; after a manual compaction,
+   * no watch may.
+   */
+  compact(revision: number, { isAutomatic = false } = {}): void {
+    assert(
+      revision > this.#state.compactRevision,
+      `Cannot compact to ${revision}: compacted to ${this.#state.compactRevision}`,
+    );
+    this.#state.compactRevision = revision;
+    if (!isAutomatic) {
+      this.#state.watchableRevision = revision;
+      this.#state.removedDeletes = this.#state.removedDeletes.filter((span) =>
+        span.revision >= revision
+      );
+    }
+    this.#state.revision = Math.max(this.#state.revision, revision);
+  }
+
+  /**
+   * Lets later compactions remove even the names of the keys that were deleted below a prefix. That
+   * may take a revision without changes, because the deletes of the newest revision are never
+   * removed.
+   */
+  releaseNames(prefix: Key): void {
+    const state = this.#state;
+    const { revision } = state;
+    state.removedDeletes = withoutNames(state.removedDeletes, {
+      prefix,
+      revision,
+    });
+    this.#index.visit(prefixRange(prefix), changedAfter(revision - 1), () => {
+      state.revision++;
+      return false;
+    });
+  }
+
+  /**
+   * Removes rows that can't be read anymore: versions that had been replaced by the compact
+   * revision, and deletes before it. A delete at the compact revision itself is kept until the next
+   * compaction, because a watch may start there. Each call removes up to `rowsMax` rows, and
+   * returns true if there is more to do. Replicas do this independently of each other.
+   *
+   * ```text
+   *   compact to 7   k: put 2   put 5   delete 6   put 9        j: put 3   delete 7
+   *   removed           put 2   put 5   delete 6                   put 3
+   *   kept           k: put 9                                   j: delete 7
+   * ```
+   *
+   * The index first forgets the replaced versions. The rows are then removed in the order of their
+   * positions, for two reasons. The disk stores consecutive rows in blocks, and must rewrite a
+   * block to remove some of its rows. And if a delete were removed before the older versions of its
+   * key, a backup in between would bring the key back.
+   *
+   * `pinnedRevision` is the oldest revision that an unfinished read uses. The rows that it needs
+   * are kept.
+   */
+  removeCompacted(rowsMax: number, pinnedRevision = Infinity): boolean {
+    const state = this.#state;
+    const wanted = Math.min(state.compactRevision, pinnedRevision);
+    if (state.physicalPosition === 0) {
+      if (state.physicalRevision >= wanted) return false;
+      state.physicalPosition = 1;
+      state.physicalRevision = wanted;
+      this.#index.forgetReplaced(wanted);
+    }
+    // A removal writes to the index, too: it deletes the renewals of the removed versions.
+    if (this.#index.mergeIfBehind()) return true;
+    const hasMore = this.#takePositions(rowsMax);
+    this.#removeTaken();
+    if (hasMore || this.#taken.length > 0) return true;
+    if (this.#index.obsoleteRows.dropRemoved(state.physicalRevision)) {
+      return true;
+    }
+    this.#positions = null;
+    state.physicalPosition = 0;
+    return state.physicalRevision < wanted;
+  }
+
+  /** Fills `#taken` with up to `countMax` positions. Returns false if no more will follow. */
+  #takePositions(countMax: number): boolean {
+    const { physicalRevision: revision, physicalPosition: from } = this.#state;
+    this.#positions ??= this.#index.obsoleteRows.positions({ revision, from });
+    while (this.#taken.length < countMax) {
+      const { value, done } = this.#positions.next();
+      if (done || value === null) return !done;
+      this.#taken.push(value);
+    }
+    return true;
+  }
+
+  /**
+   * Removes the first of the taken rows. It adds the deletes among them to the summary in
+   * `store/versions/removed_deletes.ts`, except for the keys that no watch of this shard sees.
+   */
+  #removeTaken(): void {
+    const state = this.#state;
+    const spans: DeletedSpan[] = [];
+    const isOwned = this.#ownership.historyFilter;
+    const count = this.#rows.removeVersions(this.#taken, (row) => {
+      this.#index.rowRemoved(row);
+      state.physicalPosition = row.position + 1;
+      if (row.version > 0 || row.revision < state.watchableRevision) return;
+      const { key, revision } = row;
+      if (!isIndexKey(key) && (isOwned?.(key) ?? true)) {
+        spans.push(spanOf(key, revision));
+      }
+    });
+    this.#taken.splice(0, count);
+    if (spans.length > 0) {
+      state.removedDeletes = summarize([...state.removedDeletes, ...spans]);
+    }
+  }
+}

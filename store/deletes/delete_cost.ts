@@ -1,0 +1,119 @@
+/**
+ * Counts deletes in the budget of a command, before the command changes anything. A delete writes
+ * the key once more, and also each of its index entries, and all these rows stay in memory until
+ * the log entry has ended.
+ *
+ * @module
+ */
+
+import type { Steps } from "../../base/resources/scheduler.ts";
+import { type Meter, WORK, workToWrite } from "../../base/resources/work.ts";
+import { isDeadline } from "../../proto/formats/deadline.ts";
+import { isUnindexable, type Tuples } from "../../proto/formats/index_entry.ts";
+import type { CommandBudget } from "../budgets/command_budget.ts";
+import { entriesBytes, ENTRY_OVERHEAD_BYTES } from "../indexes/entries.ts";
+import type { IndexUpkeep } from "../indexes/upkeep.ts";
+import type { StepBudget } from "../budgets/step_budget.ts";
+import type { Key, KeyVersion } from "../range.ts";
+
+/** A deleted key is also an event for watchers, and may leave a lease or the order of expiry. */
+const KEY_WEIGHT = 2;
+
+/** What the delete of a key counts as, without its index entries. */
+export function deletedBytesOf(key: Key): number {
+  return KEY_WEIGHT * (key.length + ENTRY_OVERHEAD_BYTES);
+}
+
+/** The further room on disk for the delete of a key with a TTL, which two lists have. */
+export function expiryRoomOf({ key, lease }: KeyVersion): number {
+  return isDeadline(lease) ? key.length : 0;
+}
+
+export interface DeleteCostNeeds {
+  readonly indexUpkeep: Pick<IndexUpkeep, "covering" | "storedTuples">;
+  readonly budget: Pick<
+    CommandBudget,
+    "meter" | "reserve" | "reserveBytes" | "reserveDeleteRoom"
+  >;
+}
+
+/**
+ * Counts the delete of a key that exists. `isKeyFree` leaves out the bytes of the key itself: set
+ * it if the request names the key, and for the first key of a range, so that any single record
+ * fits. Returns the record's tuples, with which `Keys.deleteRecord` needn't parse the record again.
+ */
+export function* reserveDelete(
+  record: KeyVersion,
+  { indexUpkeep, budget }: DeleteCostNeeds,
+  { isKeyFree = false } = {},
+): Steps<Tuples[] | undefined> {
+  const { key } = record;
+  const { meter } = budget;
+  budget.reserveDeleteRoom(expiryRoomOf(record));
+  if (reserveKeyDelete(key, budget, { isKeyFree })) yield;
+  const indexes = indexUpkeep.covering(key);
+  if (indexes === null) return undefined;
+  const stored = yield* indexUpkeep.storedTuples(record, { indexes, meter });
+  for (const tuples of stored) {
+    if (isUnindexable(tuples)) continue;
+    const bytes = entriesBytes(key, tuples);
+    budget.reserveBytes(bytes);
+    budget.reserveDeleteRoom(bytes);
+    budget.reserve(tuples.length * WORK.row + bytes * WORK.writtenByte);
+  }
+  return stored;
+}
+
+/** Like {@linkcode reserveDelete}, without the index entries. Returns true to end the step. */
+export function reserveKeyDelete(
+  key: Key,
+  budget: DeleteCostNeeds["budget"],
+  { isKeyFree }: { isKeyFree: boolean },
+): boolean {
+  if (!isKeyFree) budget.reserveBytes(deletedBytesOf(key));
+  budget.reserveDeleteRoom(deletedBytesOf(key));
+  return budget.meter(workToWrite(key.length));
+}
+
+/** A budget for deletes that stop at its limits, and go on in a later batch. */
+export class DeleteAllowance {
+  work = 0;
+  #bytes = 0;
+  readonly #stepBudget: Pick<StepBudget, "meter">;
+  readonly #limits: { workMax: number; bytesMax: number };
+
+  constructor(
+    stepBudget: Pick<StepBudget, "meter">,
+    limits: { workMax: number; bytesMax: number },
+  ) {
+    this.#stepBudget = stepBudget;
+    this.#limits = limits;
+  }
+
+  get isExceeded(): boolean {
+    return this.work > this.#limits.workMax ||
+      this.#bytes > this.#limits.bytesMax;
+  }
+
+  /** False if this many keys exceed the limits, however short they are. The first key is free. */
+  mayFit(keys: number): boolean {
+    return keys * workToWrite(0) <= this.#limits.workMax &&
+      (keys - 1) * deletedBytesOf("") <= this.#limits.bytesMax;
+  }
+
+  readonly meter: Meter = (work) => {
+    this.reserve(work);
+    return this.#stepBudget.meter(work);
+  };
+
+  reserve(work: number): void {
+    this.work += work;
+  }
+
+  reserveBytes(bytes: number): void {
+    this.#bytes += bytes;
+  }
+
+  /** The limit of bytes already takes the disk space into account. */
+  reserveDeleteRoom(): void {}
+}
