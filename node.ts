@@ -31,7 +31,7 @@ import { mayReach, processEnvironment } from "./cluster/environment.ts";
 import { serveEarlyDialers } from "./cluster/peer/early_dialers.ts";
 import type { Peers } from "./cluster/peer/peers.ts";
 import { NodeHost } from "./cluster/host.ts";
-import { StaleAddresses } from "./cluster/stale_addresses.ts";
+import { StaleAddresses } from "./cluster/membership/stale_addresses.ts";
 import { QuestionConnections } from "./cluster/peer/question_connections.ts";
 import { checkRuntime } from "./cluster/runtime_check.ts";
 import { TimeZoneSource } from "./cluster/time_zone_source.ts";
@@ -40,7 +40,7 @@ import { askWith, serveQuestions } from "./cluster/peer/questions.ts";
 import { quietGrpc } from "./cluster/peer/rpc.ts";
 import type { CertificatePaths } from "./base/tls/certificate_files.ts";
 import { PeerCredentials } from "./base/tls/peer_credentials.ts";
-import { Enrollment } from "./cluster/enrollment.ts";
+import { Enrollment } from "./cluster/membership/enrollment.ts";
 import { Monitor } from "./service/node/monitor.ts";
 import { certificateOf, Ports } from "./service/node/ports.ts";
 

@@ -5,7 +5,8 @@
  * ```text
  *   every node            reports its load to the leader of `default` (`load_reports.ts`)
  *   leader of `default`   reports and catalogue ──▶ balancer ──▶ changes of the catalogue
- *   leader of a group     catalogue ──▶ changes of the group's members (`moves.ts`)
+ *   leader of a group     catalogue ──▶ changes of the group's members
+ *   (`cluster/replicas/moves.ts`)
  * ```
  *
  * The leader of `default` also begins automatic splits (`placement/split_advice.ts`), and decides
@@ -28,7 +29,7 @@ import {
   isMoving,
 } from "../store/catalogue/catalogue.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
-import { Downtimes } from "./downtimes.ts";
+import { Downtimes } from "./membership/downtimes.ts";
 import { loadsOf, trafficOf } from "./placement/load.ts";
 import { hostsAt } from "./placement/placement.ts";
 import {

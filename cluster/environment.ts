@@ -9,7 +9,10 @@
 
 import { getHeapStatistics } from "node:v8";
 import { IndexMemory } from "../store/lsm/memory.ts";
-import { keyIndexBytesMax, type ProcessMemory } from "./node_memory.ts";
+import {
+  keyIndexBytesMax,
+  type ProcessMemory,
+} from "./resources/node_memory.ts";
 import { isAddress } from "../base/network/address.ts";
 import { collectGarbage } from "../base/resources/garbage.ts";
 import {
@@ -24,9 +27,9 @@ import {
   type DataDirectoryOptions,
   type ReplicaFiles,
 } from "./disk/data_directory.ts";
-import { snapshotFilesOf } from "./snapshots.ts";
+import { snapshotFilesOf } from "./snapshots/snapshots.ts";
 import { Peers, type PeersOptions } from "./peer/peers.ts";
-import type { ReplicaEnvironment } from "./hosted_replica.ts";
+import type { ReplicaEnvironment } from "./replicas/hosted_replica.ts";
 
 /**
  * The connections to the other nodes: the members of `Peers` that the simulator implements, too.

@@ -5,13 +5,13 @@
  * ```text
  *   which replicas don't count                ──▶ every node (`placement/redundancy.ts`)
  *   which replicas reach no leader            ──▶ every node (`group/detours.ts`)
- *   which key indexes are wrong               ──▶ every node (`key_checks.ts`)
+ *   which key indexes are wrong               ──▶ every node (`cluster/verification/key_checks.ts`)
  *   whether the node's disk is full           ──▶ every node (`balancing.ts`)
  *   the load of the groups that it leads      ──▶ the leader of `default` (`balancing.ts`)
  * ```
  *
- * Most reports leave out the dormant replicas (`dormancy.ts`). A _complete_ report includes them.
- * It follows each change that could leave another node without their state.
+ * Most reports leave out the dormant replicas (`cluster/replicas/dormancy.ts`). A _complete_ report
+ * includes them. It follows each change that could leave another node without their state.
  *
  * @module
  */
@@ -27,7 +27,7 @@ import type {
 import type { GroupId, HostId } from "../store/catalogue/catalogue.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
 import type { LargestShardKey } from "../store/splits/shard_key_sizes.ts";
-import type { KeyChecks } from "./key_checks.ts";
+import type { KeyChecks } from "./verification/key_checks.ts";
 import type { Redundancy, ReplicaReport } from "./placement/redundancy.ts";
 import { loadsOf, type Traffic, trafficOf } from "./placement/load.ts";
 import type { HotShardKey } from "./placement/split_advice.ts";

@@ -69,7 +69,7 @@ import { NO_OP, type Request } from "../store/command.ts";
 import type { Access, Footprint } from "../store/users/footprint.ts";
 import { commandOf } from "../store/operations/table.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
-import { extentOf } from "../cluster/replica_counts.ts";
+import { extentOf } from "../cluster/replicas/replica_counts.ts";
 import type { GroupHistory } from "../proto/generated/peer.ts";
 import { refusalError } from "../cluster/group/forwarded_proposals.ts";
 import type { WriteWaiter } from "../cluster/group/proposals.ts";

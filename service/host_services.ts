@@ -10,9 +10,12 @@ import type { NodeResources } from "../base/resources/resources.ts";
 import type { Scheduler } from "../base/resources/scheduler.ts";
 import type { TimeZones } from "../base/time/time_zone.ts";
 import { mayReach } from "../cluster/environment.ts";
-import type { HostedReplica } from "../cluster/hosted_replica.ts";
-import type { Replicas } from "../cluster/replicas.ts";
-import { replicaStatus, type StatusFacts } from "../cluster/status.ts";
+import type { HostedReplica } from "../cluster/replicas/hosted_replica.ts";
+import type { Replicas } from "../cluster/replicas/replicas.ts";
+import {
+  replicaStatus,
+  type StatusFacts,
+} from "../cluster/monitoring/status.ts";
 import type { StatusResponse } from "../proto/generated/kvstore.ts";
 import { AdminService, type AdminServiceOptions } from "./admin_service.ts";
 import type { Audit } from "./audit.ts";
@@ -25,15 +28,15 @@ import { RequestBuckets } from "./request_buckets.ts";
 import type { Space } from "./space.ts";
 import type { RequestSampler } from "./top.ts";
 import { DEFAULT } from "../store/catalogue/catalogue.ts";
-import type { PeerAddresses } from "../cluster/peer_addresses.ts";
+import type { PeerAddresses } from "../cluster/membership/peer_addresses.ts";
 import type { KnownUsers } from "../cluster/known_users.ts";
-import type { NodeMemory } from "../cluster/node_memory.ts";
-import type { NodeHealth } from "../cluster/health.ts";
+import type { NodeMemory } from "../cluster/resources/node_memory.ts";
+import type { NodeHealth } from "../cluster/monitoring/health.ts";
 import type { Redundancy } from "../cluster/placement/redundancy.ts";
 import type { Balancing } from "../cluster/balancing.ts";
-import type { DiskMaintenance } from "../cluster/disk_maintenance.ts";
-import type { ClusterVersion } from "../cluster/cluster_version.ts";
-import type { Verification } from "../cluster/verification.ts";
+import type { DiskMaintenance } from "../cluster/resources/disk_maintenance.ts";
+import type { ClusterVersion } from "../cluster/membership/cluster_version.ts";
+import type { Verification } from "../cluster/verification/verification.ts";
 import type { Splits } from "../cluster/split/splits.ts";
 
 /** What the services need from `cluster/host.ts`. */

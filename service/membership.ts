@@ -27,7 +27,7 @@ import {
   isJoint,
   placeOf,
 } from "../replicate/members.ts";
-import type { PeerAddresses } from "../cluster/peer_addresses.ts";
+import type { PeerAddresses } from "../cluster/membership/peer_addresses.ts";
 import type { ChangeRefusal } from "../cluster/group/join.ts";
 import type {
   Configuration,

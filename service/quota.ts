@@ -10,7 +10,10 @@
 
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import type { MemoryRefusal, NodeMemory } from "../cluster/node_memory.ts";
+import type {
+  MemoryRefusal,
+  NodeMemory,
+} from "../cluster/resources/node_memory.ts";
 import { counted } from "../base/encoding/text.ts";
 import {
   ALARM_TEXT,

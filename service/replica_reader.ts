@@ -17,7 +17,7 @@ import type { Cancel } from "../base/time/clock.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import type { Priority, Scheduler } from "../base/resources/scheduler.ts";
 import { ALL_ROWS } from "../cluster/group/compaction.ts";
-import type { HostedReplica } from "../cluster/hosted_replica.ts";
+import type { HostedReplica } from "../cluster/replicas/hosted_replica.ts";
 import type { GroupId } from "../store/catalogue/catalogue.ts";
 import { type BackupView, replicaGone } from "../cluster/group/backup_view.ts";
 import type { ReadGate } from "../cluster/group/read_gate.ts";

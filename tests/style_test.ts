@@ -156,10 +156,10 @@ const PURE_AREAS: readonly string[] = [
 const PURE_MODULES: readonly string[] = [
   "base/error_table.ts",
   "base/errors.ts",
-  "cluster/health.ts",
-  "cluster/incoming_snapshots.ts",
-  "cluster/outgoing_snapshot.ts",
-  "cluster/readiness.ts",
+  "cluster/monitoring/health.ts",
+  "cluster/snapshots/incoming.ts",
+  "cluster/snapshots/outgoing.ts",
+  "cluster/monitoring/readiness.ts",
   "cluster/ticker.ts",
   "service/server/http1_connection.ts",
   "service/server/http1_request.ts",
@@ -181,7 +181,7 @@ const FILE_WRITE_REGEXP =
 
 /** The storage of replicas, which orders its own syncs, and the durable helper itself. */
 const FILE_WRITERS_REGEXP =
-  /^(cluster\/disk\/|cluster\/snapshot|base\/files\/(background_)?files\.ts)/;
+  /^(cluster\/disk\/|cluster\/snapshots\/snapshot|base\/files\/(background_)?files\.ts)/;
 
 /** The number of lines with which other modules write files without `base/files/files.ts`. */
 const DIRECT_WRITES: Readonly<Record<string, number>> = {

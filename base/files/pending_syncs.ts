@@ -1,7 +1,7 @@
 /**
  * Keeps a list of the syncs that run in the background. A disk that hangs reports no error, and
  * doesn't stop the thread: its syncs just never end. So each sync that a node's work waits for must
- * be listed here, where `cluster/slow_disk.ts` sees how long it has been running.
+ * be listed here, where `cluster/monitoring/slow_disk.ts` sees how long it has been running.
  *
  * @module
  */

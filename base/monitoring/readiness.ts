@@ -1,5 +1,5 @@
 /**
- * Whether a node should get requests. `cluster/readiness.ts` decides it.
+ * Whether a node should get requests. `cluster/monitoring/readiness.ts` decides it.
  *
  * @module
  */

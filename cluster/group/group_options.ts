@@ -97,7 +97,7 @@ export interface GroupOutputs {
   refused(message: Message, reason: string): void;
   /** The room of the node's disk, which decides what the group may still write. */
   diskRoom(): DiskRoom;
-  /** True while a sync of the node doesn't end; see `../slow_disk.ts`. */
+  /** True while a sync of the node doesn't end; see `../monitoring/slow_disk.ts`. */
   isDiskHung(): boolean;
   /** Why a restore would soon make this node refuse the writes of other databases; else null. */
   headroomRefusal(): RefusalCode | null;

@@ -1,5 +1,5 @@
 /**
- * What a group does for the snapshots that its replica sends; see `../outgoing_snapshot.ts`.
+ * What a group does for the snapshots that its replica sends; see `../snapshots/outgoing.ts`.
  *
  * @module
  */

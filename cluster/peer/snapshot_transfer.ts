@@ -10,7 +10,7 @@
  *                                     ◄── written bytes    (at most 4 MiB are in flight)
  * ```
  *
- * A call only moves bytes. `../outgoing_snapshot.ts` decides whether another call follows.
+ * A call only moves bytes. `../snapshots/outgoing.ts` decides whether another call follows.
  *
  * @module
  */

@@ -28,8 +28,8 @@ import type { StepLimits } from "../../store/budgets/step_budget.ts";
 import type { Handover } from "../../store/rows.ts";
 import type { ReplicaFiles } from "../disk/data_directory.ts";
 import type { DiskQueue, DiskSteps } from "../disk/disk_steps.ts";
-import type { HostedReplica } from "../hosted_replica.ts";
-import type { ReplicaList } from "../replica_list.ts";
+import type { HostedReplica } from "../replicas/hosted_replica.ts";
+import type { ReplicaList } from "../replicas/replica_list.ts";
 import { Standby } from "./standby.ts";
 
 /** After a copy has failed, the next attempt waits for this many ticks. */

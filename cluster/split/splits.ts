@@ -32,9 +32,9 @@ import type {
   GroupId,
   HostId,
 } from "../../store/catalogue/catalogue.ts";
-import type { NodeMemory } from "../node_memory.ts";
+import type { NodeMemory } from "../resources/node_memory.ts";
 import { ChildFiles, type ChildFilesOptions } from "./child_files.ts";
-import type { HostedReplica } from "../hosted_replica.ts";
+import type { HostedReplica } from "../replicas/hosted_replica.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import { SplitPauses } from "./split_pauses.ts";
 

@@ -39,7 +39,7 @@ import { toAppliedEntry } from "../disk/applied_entry.ts";
 import type { ReplicaFiles } from "../disk/data_directory.ts";
 import type { DiskSteps } from "../disk/disk_steps.ts";
 import type { Draft } from "../disk/draft.ts";
-import type { HostedReplica } from "../hosted_replica.ts";
+import type { HostedReplica } from "../replicas/hosted_replica.ts";
 
 /** One step applies entries of about this size together. */
 const STEP_BYTES = 64 * 1024;

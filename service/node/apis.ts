@@ -7,7 +7,7 @@
 
 import type { LogFields } from "../../base/monitoring/log.ts";
 import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
-import { statusOf } from "../../cluster/status.ts";
+import { statusOf } from "../../cluster/monitoring/status.ts";
 import type { ProxyTarget } from "../database_router.ts";
 import { KvConnect } from "../denokv/kv_connect.ts";
 import { refuseLateUnlock, UNLOCK_PATH } from "../etcd/late_unlock.ts";

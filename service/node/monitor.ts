@@ -7,8 +7,8 @@
 
 import { AssertionError, hasCode } from "../../base/errors.ts";
 import type { Logger } from "../../base/monitoring/log.ts";
-import { Activity } from "../../cluster/activity.ts";
-import { NodeMetrics } from "../../cluster/metrics.ts";
+import { Activity } from "../../cluster/monitoring/activity.ts";
+import { NodeMetrics } from "../../cluster/monitoring/metrics.ts";
 import { Audit } from "../audit.ts";
 import { OperationCounts } from "../server/operation_counts.ts";
 import { RequestSampler } from "../top.ts";

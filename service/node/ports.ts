@@ -20,11 +20,11 @@ import type { MetricsText } from "../../base/monitoring/metrics.ts";
 import { NodeResources } from "../../base/resources/resources.ts";
 import type { CertificatePaths } from "../../base/tls/certificate_files.ts";
 import { NodeCertificate } from "../../base/tls/node_certificate.ts";
-import { readerOf } from "../../cluster/database_metrics.ts";
-import type { NodeFigures } from "../../cluster/metrics.ts";
+import { readerOf } from "../../cluster/monitoring/database_metrics.ts";
+import type { NodeFigures } from "../../cluster/monitoring/metrics.ts";
 import type { Peers } from "../../cluster/peer/peers.ts";
 import { PEER_SERVICE } from "../../cluster/peer/rpc.ts";
-import type { Replicas } from "../../cluster/replicas.ts";
+import type { Replicas } from "../../cluster/replicas/replicas.ts";
 import type { Credentials } from "../authentication.ts";
 import { consoleFiles } from "../console/routes.ts";
 import { type Route, textResponse } from "../server/http_routes.ts";
@@ -32,7 +32,7 @@ import { NodeRoutes } from "../server/node_routes.ts";
 import { GrpcServer } from "../server/server.ts";
 import { Apis, type ApisOptions } from "./apis.ts";
 import type { HostParts } from "../host_services.ts";
-import type { NodeHealth } from "../../cluster/health.ts";
+import type { NodeHealth } from "../../cluster/monitoring/health.ts";
 
 const UNPROTECTED =
   "With httpHosts, other machines can reach this node, so its HTTP APIs need a login. Run: dkv auth enable";

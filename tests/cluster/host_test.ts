@@ -6,7 +6,7 @@ import { SYSTEM_CLOCK } from "../../base/time/clock.ts";
 import { allSteps, Scheduler } from "../../base/resources/scheduler.ts";
 import { parseConfig } from "../../base/config.ts";
 import { Logger } from "../../base/monitoring/log.ts";
-import { StaleAddresses } from "../../cluster/stale_addresses.ts";
+import { StaleAddresses } from "../../cluster/membership/stale_addresses.ts";
 import { breakDisks } from "../harness/broken_disk.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { TRUSTED } from "../../store/users/caller.ts";
@@ -21,7 +21,7 @@ async function openHost(directory: string) {
   const { PeerCredentials } = await import(
     "../../base/tls/peer_credentials.ts"
   );
-  const { NodeMetrics } = await import("../../cluster/metrics.ts");
+  const { NodeMetrics } = await import("../../cluster/monitoring/metrics.ts");
   const { asMember, identityFile, KnownMembers, openIdentity } = await import(
     "../../cluster/peer/identity.ts"
   );

@@ -7,7 +7,7 @@
  */
 
 import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
-import { Bootstrap } from "../../cluster/bootstrap.ts";
+import { Bootstrap } from "../../cluster/membership/bootstrap.ts";
 
 /** Affects the nodes that start in this isolate, until the result is disposed. */
 export function beginWithOldVersion(): Disposable {

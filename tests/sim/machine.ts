@@ -17,10 +17,13 @@ import { PendingSyncs } from "../../base/files/pending_syncs.ts";
 import { checkCause } from "./checks/elections.ts";
 import { Scheduler } from "../../base/resources/scheduler.ts";
 import { STEP_LIMITS } from "../../store/budgets/step_budget.ts";
-import { Bootstrap, type FinalDecision } from "../../cluster/bootstrap.ts";
+import {
+  Bootstrap,
+  type FinalDecision,
+} from "../../cluster/membership/bootstrap.ts";
 import { NodeHost } from "../../cluster/host.ts";
-import { StaleAddresses } from "../../cluster/stale_addresses.ts";
-import { NodeMetrics } from "../../cluster/metrics.ts";
+import { StaleAddresses } from "../../cluster/membership/stale_addresses.ts";
+import { NodeMetrics } from "../../cluster/monitoring/metrics.ts";
 import type { Report } from "../../proto/generated/peer.ts";
 import {
   asMember,

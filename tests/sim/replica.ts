@@ -6,7 +6,7 @@
  */
 
 import type { Group } from "../../cluster/group/group.ts";
-import type { HostedReplica } from "../../cluster/hosted_replica.ts";
+import type { HostedReplica } from "../../cluster/replicas/hosted_replica.ts";
 import type { ReadGate } from "../../cluster/group/read_gate.ts";
 import { Admission } from "../../service/admission.ts";
 import { gateOf } from "../../service/gate.ts";

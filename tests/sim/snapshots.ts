@@ -1,6 +1,6 @@
 /**
- * The snapshot files of a simulated replica, in place of `cluster/snapshots.ts`. A file travels in
- * pieces, so that faults hit its transfer halfway.
+ * The snapshot files of a simulated replica, in place of `cluster/snapshots/snapshots.ts`. A file
+ * travels in pieces, so that faults hit its transfer halfway.
  *
  * @module
  */
@@ -8,17 +8,17 @@
 import { Buffer } from "node:buffer";
 import { DkvError } from "../../base/errors.ts";
 import type { Cancel } from "../../base/time/clock.ts";
-import type { SnapshotOwner } from "../../cluster/hosted_replica.ts";
 import type {
   SnapshotDescription,
   SnapshotSink,
 } from "../../cluster/peer/frame.ts";
+import type { SnapshotOwner } from "../../cluster/replicas/hosted_replica.ts";
 import type {
   Done,
   IncomingFile,
   OutgoingFile,
   SnapshotFiles,
-} from "../../cluster/snapshot_files.ts";
+} from "../../cluster/snapshots/snapshot_files.ts";
 import type { SnapshotMeta } from "../../replicate/message.ts";
 import { StoreLoader } from "../../store/store_loader.ts";
 import { damageIn, type SimDisk } from "./disk.ts";

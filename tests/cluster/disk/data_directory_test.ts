@@ -5,7 +5,7 @@ import { DkvError } from "../../../base/errors.ts";
 import { Logger } from "../../../base/monitoring/log.ts";
 import { allSteps } from "../../../base/resources/scheduler.ts";
 import { DataDirectory } from "../../../cluster/disk/data_directory.ts";
-import { NodeMetrics } from "../../../cluster/metrics.ts";
+import { NodeMetrics } from "../../../cluster/monitoring/metrics.ts";
 import { directoryTest } from "../../harness/needs.ts";
 
 function openDirectory(path: string): DataDirectory {

@@ -36,8 +36,8 @@ import { messageBytes } from "../../../cluster/peer/frame.ts";
 import { WITHHELD_ENTRIES_MAX } from "../../../replicate/leader.ts";
 import { isVoter, simpleConfiguration } from "../../../replicate/members.ts";
 import type { MemberId, Message } from "../../../replicate/message.ts";
-import { summaryOf } from "../../../cluster/replica_summary.ts";
-import { memberStatus } from "../../../cluster/status.ts";
+import { summaryOf } from "../../../cluster/replicas/replica_summary.ts";
+import { memberStatus } from "../../../cluster/monitoring/status.ts";
 import { messagesIn } from "../../store/queues/queue_model.ts";
 import {
   compact,

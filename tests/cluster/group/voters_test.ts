@@ -5,7 +5,7 @@ import {
   type MemberFacts,
   voterChange,
 } from "../../../cluster/group/voters.ts";
-import { willVote } from "../../../cluster/readiness.ts";
+import { willVote } from "../../../cluster/monitoring/readiness.ts";
 import {
   changeConfiguration,
   hasQuorum,

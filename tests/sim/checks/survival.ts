@@ -7,7 +7,7 @@
  */
 
 import { NO_BYTES, Reader } from "../../../base/encoding/protobuf.ts";
-import { statusOf } from "../../../cluster/status.ts";
+import { statusOf } from "../../../cluster/monitoring/status.ts";
 import {
   type NodeRow,
   summaryOf,

@@ -1,0 +1,164 @@
+/**
+ * etcd's `Defragment` for one replica: deletes the compacted versions from its rows and its key
+ * index, and returns the free pages to the file system. The node goes on serving meanwhile. As for
+ * other commits, the thread blocks for syncs only on a tight disk.
+ *
+ * @module
+ */
+
+import type { Scheduler } from "../../base/resources/scheduler.ts";
+import type { Store } from "../../store.ts";
+import { SHRINK_BYTES_MAX } from "../disk/commits.ts";
+import { type DiskSteps, runDiskSteps } from "../disk/disk_steps.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
+import { PAGE_BYTES } from "../disk/schema.ts";
+import type { ShrinkOutcome } from "../disk/wal.ts";
+import { mergeInBackground } from "../group/background_merge.ts";
+import type { ShrinkableReplica } from "./file_shrinker.ts";
+
+/**
+ * How often to try to empty the write-ahead log. Each new entry spoils an attempt, so a busy
+ * replica keeps its log, which it would fill again anyway.
+ */
+const WAL_ATTEMPTS_MAX = 3;
+
+/** A running replica, as far as the upkeep of its file goes. */
+export interface ReplicaWithFile extends ShrinkableReplica {
+  /** The merges of the replica's key index. */
+  readonly merges: Pick<Store["merges"], "isMerging" | "mergeAhead" | "purge">;
+  /** True once nothing more may be written. */
+  readonly isHalted: boolean;
+  /** Deletes some rows of compacted versions. Returns true if more such rows are left. */
+  removeCompactedRows(): boolean;
+}
+
+export interface DefragmentOptions {
+  readonly scheduler: Pick<Scheduler, "schedule">;
+  readonly isDiskTight: () => boolean;
+}
+
+/** Resolves when the work has ended, or the replica has stopped. Errors go to the replica. */
+export function defragment(
+  replica: ReplicaWithFile,
+  { scheduler, isDiskTight }: DefragmentOptions,
+): Promise<void> {
+  const { promise, resolve } = Promise.withResolvers<void>();
+  const work = new Defragmentation(replica, isDiskTight).run(resolve);
+  runDiskSteps(work, {
+    scheduler,
+    isWanted: () => {
+      // Work that is dropped before its first step never reports its end.
+      if (replica.isHalted) resolve();
+      return !replica.isHalted;
+    },
+    onError: (error) =>
+      replica.guard(() => {
+        throw error;
+      }),
+  });
+  return promise;
+}
+
+class Defragmentation {
+  readonly #replica: ReplicaWithFile;
+  readonly #disk: ReplicaStorage;
+  readonly #isDiskTight: () => boolean;
+
+  constructor(replica: ReplicaWithFile, isDiskTight: () => boolean) {
+    this.#replica = replica;
+    this.#disk = replica.disk;
+    this.#isDiskTight = isDiskTight;
+  }
+
+  *run(onEnd: () => void): DiskSteps {
+    try {
+      yield* this.#repeat(() => this.#removeRows());
+      this.#replica.merges.purge();
+      yield* this.#repeat(() => this.#merge());
+      // The first checkpoint after a reader has left only empties the write-ahead log.
+      yield* this.#returnSpace();
+      yield* this.#repeat(() => this.#shrink());
+    } finally {
+      onEnd();
+    }
+  }
+
+  /**
+   * Runs `step` until it returns false. It waits while the replica is in the middle of a log entry,
+   * because no commit is possible then. It gives up if the disk is full meanwhile, because the
+   * entry may be waiting for space, and if the file is about to be replaced or deleted.
+   */
+  *#repeat(step: () => DiskSteps<boolean>): DiskSteps {
+    const disk = this.#disk;
+    for (; !disk.rows.file.wal.isFrozen; yield) {
+      if (disk.isInEntry && disk.full) return;
+      if (!disk.isInEntry && !(yield* step())) return;
+    }
+  }
+
+  *#removeRows(): DiskSteps<boolean> {
+    const { commits } = this.#disk.rows;
+    if (!commits.isOverdue) return this.#replica.removeCompactedRows();
+    yield* this.#returnSpace();
+    // If the commit has failed, more deletions would only add to what SQLite can't write.
+    return !commits.isPostponed;
+  }
+
+  *#merge(): DiskSteps<boolean> {
+    const { commits } = this.#disk.rows;
+    if (!commits.isOverdue && !commits.hasWalBacklog) {
+      return mergeInBackground(this.#replica.merges, this.#disk);
+    }
+    yield* this.#returnSpace();
+    const isStuck = this.#isWalHeldUp || this.#disk.full;
+    return !commits.isPostponed && !(isStuck && commits.hasWalBacklog);
+  }
+
+  *#shrink(): DiskSteps<boolean> {
+    const { file } = this.#disk.rows;
+    const before = file.freeBytes;
+    if (before > 0) yield* this.#returnSpace();
+    return file.freeBytes < before;
+  }
+
+  /**
+   * True while a reader keeps much of the write-ahead log from being copied. On a busy replica, a
+   * checkpoint now and then stops a little short without any such reader.
+   */
+  get #isWalHeldUp(): boolean {
+    const { wal } = this.#disk.rows.file;
+    return wal.isPinned || (wal.isHeldUp && wal.hasBacklog);
+  }
+
+  /** Commits, and returns the space of the write-ahead log and of some free pages. */
+  *#returnSpace(): DiskSteps {
+    const disk = this.#disk;
+    const { commits, file } = disk.rows;
+    if (this.#isDiskTight() || disk.full) return disk.makeSpace();
+    if (disk.isInEntry || file.wal.isFrozen) return;
+    // Behind a reader, moving pages would only take more space.
+    if (file.freeBytes > 0 && !this.#isWalHeldUp) {
+      commits.shrink(SHRINK_BYTES_MAX / PAGE_BYTES);
+    }
+    for (let attempts = 0; attempts < WAL_ATTEMPTS_MAX; attempts++) {
+      yield* this.#commit();
+      let outcome: ShrinkOutcome;
+      do {
+        outcome = disk.isInEntry ? "blocked" : commits.shrinkWal();
+        yield* disk.awaitDisk();
+      } while (outcome === "shrinking");
+      if (outcome === "empty") return;
+    }
+  }
+
+  /** Waits for the next commit, whoever makes it, unless the disk is full or the file is frozen. */
+  *#commit(): DiskSteps {
+    const disk = this.#disk;
+    let isOver = false;
+    disk.afterCommit(() => isOver = true);
+    while (!isOver && !disk.full && !disk.rows.file.wal.isFrozen) {
+      yield* disk.awaitDisk();
+      if (!isOver) isOver = disk.tryCommit();
+    }
+  }
+}
