@@ -67,11 +67,11 @@ export const LONGEST_FILES: readonly string[] = [
   "tests/service/history_e2e_test.ts",
   "tests/client/client_e2e_test.ts",
   "tests/service/databases_e2e_test.ts",
-  "tests/service/console/browser_e2e_test.ts",
+  "tests/console/browser_e2e_test.ts",
   "tests/cli/docs_e2e_test.ts",
   "tests/client/transport/heartbeats_e2e_test.ts",
   // The console has short timeouts, so it runs before the tests that saturate the machine.
-  "tests/service/console/browser_interop_test.ts",
+  "tests/console/browser_interop_test.ts",
   "tests/docs/operations/drills/backups_interop_test.ts",
   "tests/client/adapters/applications_interop_test.ts",
   "tests/docs/alerts_interop_test.ts",

@@ -388,7 +388,7 @@ needs(
     // The demo's plain client shows that dkv needs no library.
     const programs = modules()
       .filter(({ path }) =>
-        /^(cli|service\/console)\//.test(path) &&
+        /^(cli|console)\//.test(path) &&
         path !== "cli/demo/plain_client.ts"
       )
       .map(({ path, text }) => ({ path, text: withoutComments(text) }));
@@ -753,7 +753,7 @@ needs(
     const names = modules().flatMap(({ path, text }) => {
       // The protocols name the generated types.
       if (path.startsWith("proto/generated/")) return [];
-      const program = path.match(/^(client|cli|service\/console)\//)?.[1] ??
+      const program = path.match(/^(client|cli|console)\//)?.[1] ??
         "node";
       const types = text.matchAll(/^export (?:class|interface|type) (\w+)/gm);
       return Array.from(types, ([, name]) => `${name} in ${program}`);

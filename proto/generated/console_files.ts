@@ -244,6 +244,43 @@ import client_waiting_condition_ts from "../../client/waiting/condition.ts" with
 import client_waiting_contenders_ts from "../../client/waiting/contenders.ts" with { type: "text" };
 import client_waiting_turns_ts from "../../client/waiting/turns.ts" with { type: "text" };
 import client_waiting_update_queue_ts from "../../client/waiting/update_queue.ts" with { type: "text" };
+import console_action_ts from "../../console/action.ts" with { type: "text" };
+import console_admin_ts from "../../console/admin.ts" with { type: "text" };
+import console_api_ts from "../../console/api.ts" with { type: "text" };
+import console_app_ts from "../../console/app.ts" with { type: "text" };
+import console_chart_ts from "../../console/chart.ts" with { type: "text" };
+import console_code_editor_ts from "../../console/code_editor.ts" with { type: "text" };
+import console_crc32_ts from "../../console/crc32.ts" with { type: "text" };
+import console_display_ts from "../../console/display.ts" with { type: "text" };
+import console_editor_ts from "../../console/editor.ts" with { type: "text" };
+import console_field_filter_ts from "../../console/field_filter.ts" with { type: "text" };
+import console_history_ts from "../../console/history.ts" with { type: "text" };
+import console_index_form_ts from "../../console/index_form.ts" with { type: "text" };
+import console_indexes_ts from "../../console/indexes.ts" with { type: "text" };
+import console_keys_ts from "../../console/keys.ts" with { type: "text" };
+import console_live_ts from "../../console/live.ts" with { type: "text" };
+import console_location_ts from "../../console/location.ts" with { type: "text" };
+import console_overview_ts from "../../console/overview.ts" with { type: "text" };
+import console_query_ts from "../../console/query.ts" with { type: "text" };
+import console_queue_actions_ts from "../../console/queue_actions.ts" with { type: "text" };
+import console_queue_charts_ts from "../../console/queue_charts.ts" with { type: "text" };
+import console_queue_messages_ts from "../../console/queue_messages.ts" with { type: "text" };
+import console_queue_samples_ts from "../../console/queue_samples.ts" with { type: "text" };
+import console_queue_table_ts from "../../console/queue_table.ts" with { type: "text" };
+import console_queue_text_ts from "../../console/queue_text.ts" with { type: "text" };
+import console_queue_view_ts from "../../console/queue_view.ts" with { type: "text" };
+import console_queues_ts from "../../console/queues.ts" with { type: "text" };
+import console_record_text_ts from "../../console/record_text.ts" with { type: "text" };
+import console_records_ts from "../../console/records.ts" with { type: "text" };
+import console_scan_ts from "../../console/scan.ts" with { type: "text" };
+import console_scan_view_ts from "../../console/scan_view.ts" with { type: "text" };
+import console_timeline_ts from "../../console/timeline.ts" with { type: "text" };
+import console_top_ts from "../../console/top.ts" with { type: "text" };
+import console_units_ts from "../../console/units.ts" with { type: "text" };
+import console_url_form_ts from "../../console/url_form.ts" with { type: "text" };
+import console_v8_text_ts from "../../console/v8_text.ts" with { type: "text" };
+import console_value_ts from "../../console/value.ts" with { type: "text" };
+import console_view_ts from "../../console/view.ts" with { type: "text" };
 import proto_formats_api_version_ts from "../../proto/formats/api_version.ts" with { type: "text" };
 import proto_formats_bookkeeping_ts from "../../proto/formats/bookkeeping.ts" with { type: "text" };
 import proto_formats_case_folding_ts from "../../proto/formats/case_folding.ts" with { type: "text" };
@@ -278,43 +315,6 @@ import proto_formats_tenant_ts from "../../proto/formats/tenant.ts" with { type:
 import proto_formats_violation_trailer_ts from "../../proto/formats/violation_trailer.ts" with { type: "text" };
 import proto_formats_write_id_ts from "../../proto/formats/write_id.ts" with { type: "text" };
 import proto_generated_kvstore_client_ts from "../../proto/generated/kvstore_client.ts" with { type: "text" };
-import service_console_action_ts from "../../service/console/action.ts" with { type: "text" };
-import service_console_admin_ts from "../../service/console/admin.ts" with { type: "text" };
-import service_console_api_ts from "../../service/console/api.ts" with { type: "text" };
-import service_console_app_ts from "../../service/console/app.ts" with { type: "text" };
-import service_console_chart_ts from "../../service/console/chart.ts" with { type: "text" };
-import service_console_code_editor_ts from "../../service/console/code_editor.ts" with { type: "text" };
-import service_console_crc32_ts from "../../service/console/crc32.ts" with { type: "text" };
-import service_console_display_ts from "../../service/console/display.ts" with { type: "text" };
-import service_console_editor_ts from "../../service/console/editor.ts" with { type: "text" };
-import service_console_field_filter_ts from "../../service/console/field_filter.ts" with { type: "text" };
-import service_console_history_ts from "../../service/console/history.ts" with { type: "text" };
-import service_console_index_form_ts from "../../service/console/index_form.ts" with { type: "text" };
-import service_console_indexes_ts from "../../service/console/indexes.ts" with { type: "text" };
-import service_console_keys_ts from "../../service/console/keys.ts" with { type: "text" };
-import service_console_live_ts from "../../service/console/live.ts" with { type: "text" };
-import service_console_location_ts from "../../service/console/location.ts" with { type: "text" };
-import service_console_overview_ts from "../../service/console/overview.ts" with { type: "text" };
-import service_console_query_ts from "../../service/console/query.ts" with { type: "text" };
-import service_console_queue_actions_ts from "../../service/console/queue_actions.ts" with { type: "text" };
-import service_console_queue_charts_ts from "../../service/console/queue_charts.ts" with { type: "text" };
-import service_console_queue_messages_ts from "../../service/console/queue_messages.ts" with { type: "text" };
-import service_console_queue_samples_ts from "../../service/console/queue_samples.ts" with { type: "text" };
-import service_console_queue_table_ts from "../../service/console/queue_table.ts" with { type: "text" };
-import service_console_queue_text_ts from "../../service/console/queue_text.ts" with { type: "text" };
-import service_console_queue_view_ts from "../../service/console/queue_view.ts" with { type: "text" };
-import service_console_queues_ts from "../../service/console/queues.ts" with { type: "text" };
-import service_console_record_text_ts from "../../service/console/record_text.ts" with { type: "text" };
-import service_console_records_ts from "../../service/console/records.ts" with { type: "text" };
-import service_console_scan_ts from "../../service/console/scan.ts" with { type: "text" };
-import service_console_scan_view_ts from "../../service/console/scan_view.ts" with { type: "text" };
-import service_console_timeline_ts from "../../service/console/timeline.ts" with { type: "text" };
-import service_console_top_ts from "../../service/console/top.ts" with { type: "text" };
-import service_console_units_ts from "../../service/console/units.ts" with { type: "text" };
-import service_console_url_form_ts from "../../service/console/url_form.ts" with { type: "text" };
-import service_console_v8_text_ts from "../../service/console/v8_text.ts" with { type: "text" };
-import service_console_value_ts from "../../service/console/value.ts" with { type: "text" };
-import service_console_view_ts from "../../service/console/view.ts" with { type: "text" };
 export const MODULES: Readonly<Record<string, string>> = {
   "base/client_limits.ts": base_client_limits_ts,
   "base/collections/deadline_heap.ts": base_collections_deadline_heap_ts,
@@ -519,6 +519,43 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/waiting/contenders.ts": client_waiting_contenders_ts,
   "client/waiting/turns.ts": client_waiting_turns_ts,
   "client/waiting/update_queue.ts": client_waiting_update_queue_ts,
+  "console/action.ts": console_action_ts,
+  "console/admin.ts": console_admin_ts,
+  "console/api.ts": console_api_ts,
+  "console/app.ts": console_app_ts,
+  "console/chart.ts": console_chart_ts,
+  "console/code_editor.ts": console_code_editor_ts,
+  "console/crc32.ts": console_crc32_ts,
+  "console/display.ts": console_display_ts,
+  "console/editor.ts": console_editor_ts,
+  "console/field_filter.ts": console_field_filter_ts,
+  "console/history.ts": console_history_ts,
+  "console/index_form.ts": console_index_form_ts,
+  "console/indexes.ts": console_indexes_ts,
+  "console/keys.ts": console_keys_ts,
+  "console/live.ts": console_live_ts,
+  "console/location.ts": console_location_ts,
+  "console/overview.ts": console_overview_ts,
+  "console/query.ts": console_query_ts,
+  "console/queue_actions.ts": console_queue_actions_ts,
+  "console/queue_charts.ts": console_queue_charts_ts,
+  "console/queue_messages.ts": console_queue_messages_ts,
+  "console/queue_samples.ts": console_queue_samples_ts,
+  "console/queue_table.ts": console_queue_table_ts,
+  "console/queue_text.ts": console_queue_text_ts,
+  "console/queue_view.ts": console_queue_view_ts,
+  "console/queues.ts": console_queues_ts,
+  "console/record_text.ts": console_record_text_ts,
+  "console/records.ts": console_records_ts,
+  "console/scan.ts": console_scan_ts,
+  "console/scan_view.ts": console_scan_view_ts,
+  "console/timeline.ts": console_timeline_ts,
+  "console/top.ts": console_top_ts,
+  "console/units.ts": console_units_ts,
+  "console/url_form.ts": console_url_form_ts,
+  "console/v8_text.ts": console_v8_text_ts,
+  "console/value.ts": console_value_ts,
+  "console/view.ts": console_view_ts,
   "proto/formats/api_version.ts": proto_formats_api_version_ts,
   "proto/formats/bookkeeping.ts": proto_formats_bookkeeping_ts,
   "proto/formats/case_folding.ts": proto_formats_case_folding_ts,
@@ -553,41 +590,4 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/violation_trailer.ts": proto_formats_violation_trailer_ts,
   "proto/formats/write_id.ts": proto_formats_write_id_ts,
   "proto/generated/kvstore_client.ts": proto_generated_kvstore_client_ts,
-  "service/console/action.ts": service_console_action_ts,
-  "service/console/admin.ts": service_console_admin_ts,
-  "service/console/api.ts": service_console_api_ts,
-  "service/console/app.ts": service_console_app_ts,
-  "service/console/chart.ts": service_console_chart_ts,
-  "service/console/code_editor.ts": service_console_code_editor_ts,
-  "service/console/crc32.ts": service_console_crc32_ts,
-  "service/console/display.ts": service_console_display_ts,
-  "service/console/editor.ts": service_console_editor_ts,
-  "service/console/field_filter.ts": service_console_field_filter_ts,
-  "service/console/history.ts": service_console_history_ts,
-  "service/console/index_form.ts": service_console_index_form_ts,
-  "service/console/indexes.ts": service_console_indexes_ts,
-  "service/console/keys.ts": service_console_keys_ts,
-  "service/console/live.ts": service_console_live_ts,
-  "service/console/location.ts": service_console_location_ts,
-  "service/console/overview.ts": service_console_overview_ts,
-  "service/console/query.ts": service_console_query_ts,
-  "service/console/queue_actions.ts": service_console_queue_actions_ts,
-  "service/console/queue_charts.ts": service_console_queue_charts_ts,
-  "service/console/queue_messages.ts": service_console_queue_messages_ts,
-  "service/console/queue_samples.ts": service_console_queue_samples_ts,
-  "service/console/queue_table.ts": service_console_queue_table_ts,
-  "service/console/queue_text.ts": service_console_queue_text_ts,
-  "service/console/queue_view.ts": service_console_queue_view_ts,
-  "service/console/queues.ts": service_console_queues_ts,
-  "service/console/record_text.ts": service_console_record_text_ts,
-  "service/console/records.ts": service_console_records_ts,
-  "service/console/scan.ts": service_console_scan_ts,
-  "service/console/scan_view.ts": service_console_scan_view_ts,
-  "service/console/timeline.ts": service_console_timeline_ts,
-  "service/console/top.ts": service_console_top_ts,
-  "service/console/units.ts": service_console_units_ts,
-  "service/console/url_form.ts": service_console_url_form_ts,
-  "service/console/v8_text.ts": service_console_v8_text_ts,
-  "service/console/value.ts": service_console_value_ts,
-  "service/console/view.ts": service_console_view_ts,
 };

@@ -1,6 +1,6 @@
 /**
  * The text of `proto/generated/console_files.ts`, which imports the scripts of the console as text:
- * the modules that `service/console/app.ts` leads to, and the packages that they use.
+ * the modules that `console/app.ts` leads to, and the packages that they use.
  *
  * @module
  */
@@ -41,7 +41,7 @@ function sourceOf(path: string): string {
 
 /** The paths of all modules that a browser may load, from the root of the checkout. */
 function modulePaths(): string[] {
-  const paths = new Set(["service/console/app.ts"]);
+  const paths = new Set(["console/app.ts"]);
   for (const path of paths) {
     const url = new URL(sourceOf(path), ROOT);
     const text = Deno.readTextFileSync(url);

@@ -14,9 +14,9 @@ import DIFF_BASE from "diff/lib/diff/base.js" with { type: "text" };
 import DIFF_YIELD from "diff/lib/util/yield.js" with { type: "text" };
 import UPLOT from "uplot/dist/uPlot.iife.min.js" with { type: "text" };
 import UPLOT_STYLE from "uplot/dist/uPlot.min.css" with { type: "text" };
-import INDEX from "./index.html" with { type: "text" };
-import ICON from "./icon.svg" with { type: "text" };
-import STYLE from "./style.css" with { type: "text" };
+import INDEX from "../../console/index.html" with { type: "text" };
+import ICON from "../../console/icon.svg" with { type: "text" };
+import STYLE from "../../console/style.css" with { type: "text" };
 import { MODULES, PACKAGES } from "../../proto/generated/console_files.ts";
 
 const SCRIPT = "text/javascript";
@@ -34,13 +34,13 @@ const SOURCES = new Map<string, readonly [string, () => string]>([
   ["/", ["text/html", () => INDEX]],
   ["/static/icon.svg", ["image/svg+xml", () => ICON]],
   ["/static/style.css", ["text/css", () => UPLOT_STYLE + STYLE]],
-  ["/static/service/lib/uplot.js", [
+  ["/static/lib/uplot.js", [
     SCRIPT,
     () => `${UPLOT};export { uPlot as default };`,
   ]],
 ]);
 for (const [name, text] of Object.entries(LIBRARIES)) {
-  const path = `/static/service/${pathOf(name)}`;
+  const path = `/static/${pathOf(name)}`;
   SOURCES.set(path, [SCRIPT, () => scriptOf(text)]);
 }
 for (const [path, text] of Object.entries(MODULES)) {

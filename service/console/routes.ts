@@ -4,7 +4,7 @@
  *
  * ```text
  *   GET /                               index.html
- *   GET /static/service/console/app.ts  the module without its types
+ *   GET /static/console/app.ts  the module without its types
  * ```
  *
  * @module

@@ -41,8 +41,8 @@ const MARKUP = "<b id=stored>bold";
  * uPlot 1.6.32 would put a label.
  */
 const CURVE_BY_NINTH = `(async () => {
-  const { h, render } = await import("/static/service/lib/preact.js");
-  const { Chart } = await import("/static/service/console/chart.ts");
+  const { h, render } = await import("/static/lib/preact.js");
+  const { Chart } = await import("/static/console/chart.ts");
   const values = Array.from({ length: 19 }, (_, at) => at < 2 || at === 9 || at > 16 ? 1e6 : null);
   const data = [values.map((_, at) => 100 + 10 * at), values, values];
   const box = document.body.appendChild(document.createElement("div"));

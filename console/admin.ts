@@ -1,0 +1,500 @@
+/**
+ * The page for databases, members, users and roles, and for downloading a backup.
+ *
+ * @module
+ */
+
+import type { ComponentChildren, VNode } from "preact";
+import { prefixEnd, toLatin1 } from "../base/encoding/latin1.ts";
+import { counted, formatCount } from "../base/encoding/text.ts";
+import { Admin } from "../client/admin.ts";
+import type { DatabaseInfo, Databases } from "../client/databases/databases.ts";
+import type {
+  MemberCondition,
+  NodeRow,
+} from "../client/admin/cluster_summary.ts";
+import { replicasText } from "../client/admin/replica_advice.ts";
+import { type Permission, type UserList, Users } from "../client/users.ts";
+import { folderRange } from "../proto/formats/folder.ts";
+import { BUILT_IN_ROLES } from "../proto/formats/roles.ts";
+import { type Action, actionButton, commandLine } from "./action.ts";
+import { keysIn, node } from "./api.ts";
+import { commandText, lineOf, quoted, utf8BytesOf } from "./display.ts";
+import { capitalized, durationText, sizeText } from "./units.ts";
+import { href } from "./location.ts";
+import { leaderOf, nodeTable, POLL, pollMembers } from "./overview.ts";
+import {
+  ACTIONS_COLUMN,
+  badge,
+  card,
+  columns,
+  download,
+  grid,
+  note,
+  numberColumn,
+  type PageProps,
+  tags,
+  useLoad,
+  when,
+} from "./view.ts";
+
+const { a, code, div, p } = tags;
+
+export function Administration(
+  { databases, drainingNodes }: PageProps,
+): ComponentChildren {
+  const members = useLoad(pollMembers, [], POLL);
+  const memberTable = (rows: readonly NodeRow[]) =>
+    nodeTable(rows, (member) => memberActions(member, { rows, drainingNodes }));
+  const users = useLoad(
+    async (signal) => new Users(await node.client(), { signal }).list(),
+    [],
+  );
+  const adder = (action: Action) => actionButton(action.title, action, "");
+  const about =
+    "A backup is one file with all databases, users and roles. You can load it into any cluster with dkv restore.";
+  return [
+    card(
+      "Databases",
+      adder(CREATE_DATABASE),
+      databaseTable(databases),
+      databases.flatMap(splitAdviceOf),
+    ),
+    card("Members", adder(ADD_MEMBER), when(members, memberTable)),
+    columns(
+      card("Users", users.data && adder(ADD_USER), when(users, userTable)),
+      card(
+        "Roles",
+        users.data && adder(ADD_ROLE),
+        when(users, (list) => roleTable(list, databases)),
+      ),
+    ),
+    card("Backup", actionButton("Download", BACKUP, ""), note(about)),
+  ];
+}
+
+async function withDatabases(change: (all: Databases) => Promise<void>) {
+  await change((await node.client()).databases);
+}
+
+async function withUsers(change: (users: Users) => Promise<void>) {
+  await change(new Users(await node.client()));
+}
+
+async function clusterAdmin(): Promise<Admin> {
+  return new Admin(await node.client("default"));
+}
+
+// ------------------------------------------------------------------ databases
+
+const CREATE_DATABASE: Action = {
+  title: "New database",
+  verb: "Create",
+  questions: [
+    { name: "Name" },
+    { name: "Shards", kind: "number", isOptional: true },
+    { name: "Replicas", kind: "number", isOptional: true },
+  ],
+  command: (answer) =>
+    commandText("database create", [answer("Name")], {
+      shards: answer("Shards") || false,
+      replicas: answer("Replicas") || false,
+    }),
+  run: (answer) =>
+    withDatabases((all) =>
+      all.create(answer("Name"), {
+        ...answer("Shards") && { shards: Number(answer("Shards")) },
+        ...answer("Replicas") && { replicas: Number(answer("Replicas")) },
+      })
+    ),
+};
+
+const RATE = "Requests per second";
+
+function quotaAction({ name, quota }: DatabaseInfo): Action {
+  const limits = {
+    Bytes: quota.bytes,
+    Keys: quota.keys,
+    [RATE]: quota.requestsPerSecond,
+  };
+  return {
+    title: `Quota of ${name}`,
+    verb: "Save",
+    about:
+      "The limits of bytes and keys apply to each shard separately, and the limit of requests to each node. Leave a field empty for no limit.",
+    questions: Object.entries(limits).map(([name, limit]) => (
+      { name, kind: "number", value: String(limit || ""), isOptional: true }
+    )),
+    command: (answer) =>
+      commandText("database quota", [name], {
+        "max-bytes": answer("Bytes") || "0",
+        "max-keys": answer("Keys") || "0",
+        "max-requests": answer(RATE) || "0",
+      }),
+    run(answer) {
+      const [bytes, keys] = [Number(answer("Bytes")), Number(answer("Keys"))];
+      const quota = { bytes, keys, requestsPerSecond: Number(answer(RATE)) };
+      return withDatabases((all) => all.setQuota(name, quota));
+    },
+  };
+}
+
+const ALL_SHARDS = "Shards in total";
+
+/** Raises the number of shards of a database, or splits one of its shards. */
+function splitAction({ name, shards }: DatabaseInfo, shard?: number): Action {
+  const isOneShard = shard !== undefined;
+  const value = String(2 * shards.length);
+  return {
+    title: isOneShard ? `Split shard ${shard} of ${name}` : `Split ${name}`,
+    verb: "Split",
+    about: `${name} has ${
+      counted(shards.length, "shard")
+    }. Programs can keep using the database during the split. You can't merge the shards again later.`,
+    questions: isOneShard ? [] : [{ name: ALL_SHARDS, kind: "number", value }],
+    command: (answer) =>
+      commandText(
+        "database split",
+        [name],
+        isOneShard ? { shard: String(shard) } : { shards: answer(ALL_SHARDS) },
+      ),
+    run(answer, { signal }) {
+      const goal = isOneShard
+        ? { shard }
+        : { shards: Number(answer(ALL_SHARDS)) };
+      return withDatabases((all) => all.split(name, { ...goal, signal }));
+    },
+  };
+}
+
+/** A paragraph for each shard that is too busy or too large, with a button if a split helps. */
+function splitAdviceOf(database: DatabaseInfo): VNode[] {
+  return database.shards.flatMap(({ splitAdvice, hotShardKey }, shard) => {
+    if (splitAdvice === undefined) return [];
+    return p(
+      null,
+      `${database.name}: shard ${shard} ${splitAdvice}`,
+      hotShardKey === undefined
+        ? [" ", actionButton("Split", splitAction(database, shard))]
+        : `: ${hotShardKey}`,
+    );
+  });
+}
+
+function databaseTable(databases: readonly DatabaseInfo[]): VNode {
+  const rows = databases.map((database) => {
+    const { name, shards, quota, history } = database;
+    const size = sizeText(shards.reduce((sum, { bytes }) => sum + bytes, 0));
+    const limits = [
+      quota.bytes && sizeText(quota.bytes),
+      quota.keys && counted(quota.keys, "key"),
+      quota.requestsPerSecond &&
+      `${formatCount(quota.requestsPerSecond)} requests/s`,
+    ];
+    const remove: Action = {
+      title: `Delete the database ${name}`,
+      verb: "Delete",
+      about:
+        `This removes all keys of ${name} (${size}) and their history. Only a backup can bring them back.`,
+      isDestructive: true,
+      confirmation: name,
+      command: () => commandText("database del", [name], { yes: true }),
+      run: () => withDatabases((all) => all.delete(name)),
+    };
+    return [
+      a({ href: href("keys", { database: name }) }, name),
+      [
+        database.splittingShard !== undefined && [badge("splitting"), " "],
+        Math.max(1, shards.length),
+      ],
+      shards.length === 0 ? "all nodes" : replicasText(database),
+      formatCount(database.keys),
+      formatCount(database.messages),
+      shards.length > 0 ? size : "–",
+      history
+        ? `${durationText(history.reachMs)}, ${sizeText(history.bytes)}`
+        : "–",
+      limits.filter(Boolean).join(", ") || "none",
+      [
+        actionButton("Quota", quotaAction(database)),
+        database.isSharded && actionButton("Split", splitAction(database)),
+        shards.length > 0 && actionButton("Delete", remove),
+      ],
+    ];
+  });
+  const headings = [
+    "Name",
+    numberColumn("Shards"),
+    numberColumn("Replicas"),
+    numberColumn("Keys"),
+    numberColumn("Messages"),
+    numberColumn("Size"),
+    numberColumn("History"),
+    "Quota",
+  ];
+  return grid([...headings, ACTIONS_COLUMN], rows);
+}
+
+// ------------------------------------------------------------------ members
+
+const ADD_MEMBER: Action = {
+  title: "Add a node",
+  verb: "Add",
+  about:
+    "If the cluster uses TLS, the new node also needs a certificate, which the console can't create. In that case, run the command below instead.",
+  questions: [{ name: "Id" }, { name: "Host and port" }],
+  command: (answer) =>
+    commandText("member add", [answer("Id"), answer("Host and port")]),
+  async run(answer) {
+    const admin = await clusterAdmin();
+    const { nodeOptions } = await admin.addMember(
+      answer("Id"),
+      answer("Host and port"),
+    );
+    return [
+      p(
+        null,
+        "Start the new node with this command, and it will join the cluster:",
+      ),
+      commandLine(`dkv node --id ${quoted([answer("Id"), ...nodeOptions])}`),
+    ];
+  },
+};
+
+function memberActions(
+  { nodeId, isRunning }: MemberCondition,
+  { rows, drainingNodes }: {
+    rows: readonly NodeRow[];
+    drainingNodes: readonly string[];
+  },
+): ComponentChildren {
+  const isDraining = drainingNodes.includes(nodeId);
+  const verb = isDraining ? "Undrain" : "Drain";
+  const lead: Action = {
+    title: `Make ${nodeId} the leader`,
+    verb: "Transfer",
+    about:
+      "This changes the leader of the database named default. Writes to that database wait for a moment during the change.",
+    command: () => commandText("transfer-leader", [nodeId]),
+    async run() {
+      await (await clusterAdmin()).transferLeadership(nodeId);
+    },
+  };
+  const drain: Action = {
+    title: `${verb} ${nodeId}`,
+    verb,
+    about: isDraining
+      ? "The cluster may place copies of databases on this node again."
+      : "Drain a node before you remove it. The cluster moves the node's copies of databases to other nodes, if there are enough other nodes. Only its copy of the database named default stays.",
+    command: () => commandText("member drain", [nodeId], { undo: isDraining }),
+    run: () => withDatabases((all) => all.drain(nodeId, !isDraining)),
+  };
+  const remove: Action = {
+    title: `Remove ${nodeId}`,
+    verb: "Remove",
+    about:
+      `The cluster loses ${nodeId} and its copies of the databases. If the node is still running, drain it first, or use the command below, which drains it for you. If ${nodeId} serves this console, the page stops working, and may not show whether the removal has succeeded.`,
+    isDestructive: true,
+    confirmation: nodeId,
+    command: () => commandText("member remove", [nodeId]),
+    run: async () => (await clusterAdmin()).removeMember(nodeId),
+  };
+  return [
+    isDraining && badge("draining", "warn"),
+    isRunning && nodeId !== leaderOf(rows) && actionButton("Make leader", lead),
+    actionButton(verb, drain),
+    actionButton("Remove", remove),
+  ];
+}
+
+// ------------------------------------------------------------------ users and roles
+
+const ADD_USER: Action = {
+  title: "New user",
+  verb: "Create",
+  questions: [{ name: "Name" }, { name: "Password", kind: "password" }],
+  command: (answer) => commandText("user add", [answer("Name")]),
+  run: (answer) =>
+    withUsers((users) => users.add(answer("Name"), answer("Password"))),
+};
+
+const ADD_ROLE: Action = {
+  title: "New role",
+  verb: "Create",
+  questions: [{ name: "Name" }],
+  command: (answer) => commandText("role add", [answer("Name")]),
+  run: (answer) => withUsers((users) => users.addRole(answer("Name"))),
+};
+
+function deleteButton(kind: "user" | "role", name: string): VNode {
+  const method = kind === "user" ? "delete" : "deleteRole";
+  return actionButton("Delete", {
+    title: `Delete the ${kind} ${name}`,
+    verb: "Delete",
+    about: kind === "user"
+      ? `Programs that sign in as ${name} stop working.`
+      : `All users with the role ${name} lose the permissions that this role gives them.`,
+    isDestructive: true,
+    command: () => commandText(`${kind} del`, [name]),
+    run: () => withUsers((users) => users[method](name)),
+  });
+}
+
+/** The button that grants or revokes a role. Returns null if the user can choose no role. */
+function roleButton(
+  verb: "grant" | "revoke",
+  { user, roles }: { user: string; roles: readonly string[] },
+): VNode | null {
+  const text = capitalized(verb);
+  return roles.length === 0 ? null : actionButton(text, {
+    title: `${text} a role ${verb === "grant" ? "to" : "from"} ${user}`,
+    verb: text,
+    ...verb === "revoke" && { isDestructive: true },
+    questions: [{ name: "Role", kind: roles }],
+    command: (answer) => commandText(`user ${verb}`, [user, answer("Role")]),
+    run: (answer) =>
+      withUsers((users) => users[`${verb}Role`](user, answer("Role"))),
+  });
+}
+
+function userTable(
+  { users, roles, isAuthEnabled }: UserList,
+): ComponentChildren {
+  const all = [
+    ...new Set([...roles.map(({ name }) => name), ...BUILT_IN_ROLES]),
+  ];
+  const rows = users.map(({ name: user, roles: own, denoKvDatabase }) => {
+    const remove = deleteButton("user", user);
+    if (denoKvDatabase) return [user, `token for ${denoKvDatabase}`, remove];
+    const name = "New password";
+    const password: Action = {
+      title: `Password of ${user}`,
+      verb: "Change",
+      about:
+        `Changing the password signs out ${user} everywhere. Programs that use the old password stop working.`,
+      questions: [{ name, kind: "password" }],
+      command: () => commandText("user password", [user]),
+      run: (answer) =>
+        withUsers((users) => users.setPassword(user, answer(name))),
+    };
+    return [user, own.join(", ") || "none", [
+      roleButton("grant", {
+        user,
+        roles: all.filter((role) => !own.includes(role)),
+      }),
+      roleButton("revoke", { user, roles: own }),
+      actionButton("Password", password),
+      remove,
+    ]];
+  });
+  const off =
+    "Authentication is off, so anyone can do everything, whatever these roles say. To turn it on, run this command:";
+  return [
+    grid(["Name", "Roles", ACTIONS_COLUMN], rows),
+    !isAuthEnabled && [note(off), commandLine("dkv auth enable")],
+  ];
+}
+
+/** The kinds of access, as the command line spells them. */
+const ACCESS_WORDS = { read: "read", write: "write", readWrite: "read-write" };
+
+function grantAction(role: string, databases: readonly DatabaseInfo[]): Action {
+  return {
+    title: `Grant a permission to ${role}`,
+    verb: "Grant",
+    questions: [
+      { name: "Access", kind: Object.values(ACCESS_WORDS) },
+      { name: "Database", kind: databases.map(({ name }) => name) },
+      { name: "Prefix of the keys", isOptional: true },
+    ],
+    command: (answer) =>
+      commandText("role grant", [role, answer("Access")], {
+        prefix: answer("Prefix of the keys"),
+        database: answer("Database"),
+      }),
+    run(answer) {
+      const word = answer("Access");
+      const access = word === "read" || word === "write" ? word : "readWrite";
+      const keys = keysIn(
+        folderRange(utf8BytesOf(answer("Prefix of the keys"))),
+      );
+      const database = answer("Database");
+      return withUsers((users) =>
+        users.grantPermission(role, access, keys, { database })
+      );
+    },
+  };
+}
+
+function permissionLine(role: string, permission: Permission): VNode {
+  const { access } = permission;
+  const database = permission.database || "default";
+  const [start, end] = [toLatin1(permission.start), toLatin1(permission.end)];
+  const [from, to] = [lineOf(start), lineOf(end)];
+  const [text, keys] = end === prefixEnd(start)
+    ? [`${from}…`, { prefix: from }]
+    : end === `${start}\0`
+    ? [from, { key: from }]
+    : [`${from} to ${to}`, { from: from || false, to: to || false }];
+  const revoke = actionButton("Revoke", {
+    title: `Revoke a permission from ${role}`,
+    verb: "Revoke",
+    about:
+      `The users of ${role} lose their access to ${text} in the database ${database}.`,
+    isDestructive: true,
+    command: () => commandText("role revoke", [role], { ...keys, database }),
+    run: () =>
+      withUsers((users) =>
+        users.revokePermission(role, keysIn({ start, end }), { database })
+      ),
+  });
+  const place = database === "default" ? " " : ` in ${database} `;
+  return div(null, `${ACCESS_WORDS[access]} `, code(null, text), place, revoke);
+}
+
+function roleTable(
+  { roles }: UserList,
+  databases: readonly DatabaseInfo[],
+): VNode {
+  const rows = roles.map(({ name: role, permissions }) => {
+    if (role === "root") return [role, "everything", null];
+    const lines = permissions.map((permission) =>
+      permissionLine(role, permission)
+    );
+    const grant = actionButton("Grant", grantAction(role, databases));
+    const actions = [grant, deleteButton("role", role)];
+    return [role, lines.length > 0 ? lines : "nothing", actions];
+  });
+  return grid(["Name", "Allows", ACTIONS_COLUMN], rows);
+}
+
+// ------------------------------------------------------------------ backup
+
+const BACKUP: Action = {
+  title: "Download a backup",
+  verb: "Download",
+  about:
+    "The backup contains all data and the hashes of all passwords, so keep it in a safe place. The browser must receive the whole backup before it saves the file. For many gigabytes, use the command below instead.",
+  command: () => "dkv backup all.backup",
+  async run(_, { signal, report }) {
+    // Keep the chunks as blobs, which a browser can move to disk, so that a large backup needn't
+    // fit in memory.
+    const parts: Blob[] = [];
+    let bytes = 0;
+    for await (const data of (await clusterAdmin()).backup({ signal })) {
+      parts.push(new Blob([data.slice()]));
+      report(sizeText(bytes += data.length));
+    }
+    const name = `dkv-${new Date().toJSON().replace(/[-:]|\.\d+/g, "")}.backup`;
+    download(name, parts);
+    return [
+      p(
+        null,
+        `The backup has ${
+          sizeText(bytes)
+        }. To check that the file is intact, run this command:`,
+      ),
+      commandLine(`dkv backup --verify ${name}`),
+    ];
+  },
+};

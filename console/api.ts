@@ -1,0 +1,70 @@
+/**
+ * Connects the console to the client library, which calls the node that served the page. The pages
+ * keep keys and values as {@linkcode Bytes}, which they can compare and put into URLs.
+ *
+ * @module
+ */
+
+import { fromLatin1, toLatin1 } from "../base/encoding/latin1.ts";
+import { SingleNode } from "../client/admin/single_node.ts";
+import type { Entry } from "../client/calls/result.ts";
+
+/** Bytes as a string with one code unit per byte: see `base/encoding/latin1.ts`. */
+export type Bytes = string;
+
+/** An entry as the pages keep it. */
+export interface ShownEntry
+  extends Pick<Entry, "version" | "modRevision" | "lease"> {
+  readonly key: Bytes;
+  readonly value: Bytes;
+}
+
+/** `end` is exclusive, and empty for no upper bound. */
+export interface Range {
+  readonly start: Bytes;
+  readonly end: Bytes;
+}
+
+/** The login lasts as long as the browser's tab. */
+export const session = {
+  get user(): string {
+    return sessionStorage.getItem("user") ?? "";
+  },
+  begin(user: string, token: string): void {
+    sessionStorage.setItem("user", user);
+    sessionStorage.setItem("token", token);
+  },
+  end(): void {
+    sessionStorage.clear();
+  },
+};
+
+/**
+ * The base URL for calls. It is relative to the page, because a proxy may serve the console below a
+ * path.
+ */
+const url = new URL(".", location.href).href.slice(0, -1);
+
+export const node = new SingleNode(url, sessionStorage.getItem("token") ?? "");
+
+export function toShown(
+  { keyBytes, value, version, modRevision, lease }: Entry,
+): ShownEntry {
+  return {
+    key: toLatin1(keyBytes),
+    value: toLatin1(value),
+    version,
+    modRevision,
+    lease,
+  };
+}
+
+export function keyRange(key: Bytes): Range {
+  return { start: key, end: `${key}\0` };
+}
+
+/** A range as the library takes it, where only a missing end is open. */
+export function keysIn({ start, end }: Range) {
+  const from = { start: fromLatin1(start) };
+  return { range: end === "" ? from : { ...from, end: fromLatin1(end) } };
+}

@@ -1,0 +1,240 @@
+/**
+ * The frame of the console: navigation, the choice of a database, and signing in.
+ *
+ * @module
+ */
+
+import {
+  type ComponentChildren,
+  type FunctionComponent,
+  h,
+  render,
+  type VNode,
+} from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { hasCode } from "../base/errors.ts";
+import type {
+  DatabaseInfo,
+  DatabaseList,
+} from "../client/databases/databases.ts";
+import type { NodeStatus } from "../proto/formats/node_status.ts";
+import { Dialog } from "./action.ts";
+import { node, session } from "./api.ts";
+import { type ConsolePlace, currentPlace, href } from "./location.ts";
+import { Overview, statusOf } from "./overview.ts";
+import { timeText } from "./units.ts";
+import {
+  empty,
+  labeled,
+  type Loaded,
+  type PageProps,
+  quietButton,
+  tags,
+  useAttempt,
+  useLoad,
+  when,
+} from "./view.ts";
+
+const {
+  a,
+  button,
+  div,
+  form,
+  h1,
+  header,
+  img,
+  input,
+  main,
+  nav,
+  option,
+  p,
+  select,
+  span,
+} = tags;
+
+/** The titles of the pages, by their part of the URL. */
+const TITLES = new Map([
+  ["", "Overview"],
+  ["keys", "Keys"],
+  ["history", "History"],
+  ["live", "Live"],
+  ["queues", "Queues"],
+  ["admin", "Administration"],
+]);
+
+/**
+ * Loads the module of a page when it is first shown, so that the overview doesn't wait for the
+ * other pages.
+ */
+async function loadPage(page: string): Promise<FunctionComponent<PageProps>> {
+  if (page === "keys") return (await import("./keys.ts")).Keys;
+  if (page === "history") return (await import("./history.ts")).HistoryPage;
+  if (page === "live") return (await import("./live.ts")).Live;
+  if (page === "queues") return (await import("./queues.ts")).Queues;
+  if (page === "admin") return (await import("./admin.ts")).Administration;
+  return Overview;
+}
+
+const DEFAULT: DatabaseInfo = {
+  name: "default",
+  isSharded: false,
+  quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
+  keys: 0,
+  messages: 0,
+  shards: [],
+};
+
+const STATUS_POLL = { everyMs: 3000 };
+
+function App(): VNode {
+  const [place, setPlace] = useState(currentPlace);
+  useEffect(
+    () => addEventListener("hashchange", () => setPlace(currentPlace())),
+    [],
+  );
+  const status = useLoad((signal) => statusOf({ signal }), [], STATUS_POLL);
+  const list = useLoad((signal) => node.databases.list({ signal }), [], {
+    everyMs: 5000,
+  });
+  const { cluster = "", nodeId = "", notReady = "" } = status.data ?? {};
+  const needsLogin = hasCode(list.error, "AUTH_REQUIRED", "AUTH_TOKEN_INVALID");
+  const title = needsLogin ? "Sign in" : TITLES.get(place.page);
+  document.title = `${title ?? "Not found"} · ${cluster || "dkv"}`;
+  const content = needsLogin
+    ? h(SignIn, { refusal: list.error!, notReady })
+    : title === undefined
+    ? [h1(null, "Not found"), empty("The console has no such page.")]
+    : h(Content, { key: place.page, ...place, status, list });
+  const bar = topBar(needsLogin ? null : place.page, nodeId);
+  return div(null, bar, main(null, content), h(Dialog, null));
+}
+
+interface ContentProps extends ConsolePlace {
+  /** The status of the node that has served the console. */
+  readonly status: Loaded<NodeStatus>;
+  readonly list: Loaded<DatabaseList>;
+}
+
+function Content(
+  { page, parameters, status, list }: ContentProps,
+): ComponentChildren {
+  const view = useLoad(() => loadPage(page), []);
+  const { notReady = "", database: own } = status.data ?? {};
+  const name = parameters["database"] ?? (own || DEFAULT.name);
+  // A node lists the databases only while it reaches a majority.
+  const { databases: listed = [DEFAULT], drainingNodes = [] } = list.data ?? {};
+  const doubt = doubtOf(status, list);
+  const databases = doubt ? listed.map(withoutLeaders) : listed;
+  const banner = doubt && p({ class: "banner doubt", role: "alert" }, doubt);
+  const database = databases.find((known) => known.name === name);
+  const props = {
+    parameters,
+    databases,
+    drainingNodes,
+    restoring: list.data?.restoring ?? [],
+    database: database ?? DEFAULT,
+    isStale: notReady !== "",
+  };
+  if (page === "") return [banner, h(Overview, props)];
+  const hasDatabase = page !== "admin";
+  const onChange = ({ target }: Event) =>
+    location.assign(
+      href(page, { database: (target as HTMLSelectElement).value }),
+    );
+  const options = databases.map(({ name }) => option({ value: name }, name));
+  const choice = labeled(
+    "Database",
+    select({ value: name, onChange }, options),
+  );
+  // A database that is deleted and created again has other groups, and needs a new view.
+  const key = `${name}/${database?.shards[0]?.group}`;
+  return [
+    banner,
+    div({ class: "head" }, h1(null, TITLES.get(page)), hasDatabase && choice),
+    status.data === undefined
+      ? when(status, () => null)
+      : hasDatabase && database === undefined
+      ? when(list, () => empty(`There is no database ${name}.`))
+      : when(view, (view) => h(view, { ...props, key })),
+  ];
+}
+
+/** Why the page may not show the present state of the cluster; empty if it does. */
+function doubtOf(
+  status: Loaded<NodeStatus>,
+  list: Loaded<DatabaseList>,
+): string {
+  if (status.data === undefined) return "";
+  const { nodeId, notReady } = status.data;
+  const cause = status.error
+    ? `${nodeId} has sent no status since ${timeText(status.atMs!)}`
+    : notReady
+    ? `${nodeId} is not ready: ${notReady}`
+    : list.error && `${nodeId} can't list the databases`;
+  const databases = list.data
+    ? `The list of databases is from ${timeText(list.atMs!)}.`
+    : "Until the node can list the databases, you can open only the database named default.";
+  return cause
+    ? `${cause}. What this page shows may be outdated. ${databases}`
+    : "";
+}
+
+function withoutLeaders(database: DatabaseInfo): DatabaseInfo {
+  const shards = database.shards.map((shard) => ({ ...shard, leader: "" }));
+  return { ...database, shards };
+}
+
+function topBar(current: string | null, nodeId: string): VNode {
+  const links = [...TITLES].map(([page, title]) =>
+    a({ href: href(page), "aria-current": page === current && "page" }, title)
+  );
+  const signOut = () => {
+    session.end();
+    location.reload();
+  };
+  const icon = img({ src: "static/icon.svg", alt: "", width: 22, height: 22 });
+  return header(
+    null,
+    span({ class: "brand" }, icon, "dkv"),
+    current !== null && nav({ "aria-label": "Pages" }, links),
+    div(
+      { class: "who" },
+      nodeId && span({ class: "note" }, `on ${nodeId}`),
+      current !== null && session.user &&
+        quietButton(`Sign out ${session.user}`, signOut),
+    ),
+  );
+}
+
+function SignIn(
+  { refusal, notReady }: { refusal: Error; notReady: string },
+): VNode {
+  const { handler, alert } = useAttempt(
+    session.user && "Your login has ended. Sign in again.",
+  );
+  const onSubmit = handler(async ({ target }) => {
+    const fields = new FormData(target as HTMLFormElement);
+    const user = String(fields.get("user"));
+    const password = String(fields.get("password"));
+    const token = await node.logIn(user, password)
+      .catch((error) =>
+        Promise.reject(hasCode(error, "AUTH_DISABLED") ? refusal : error)
+      );
+    session.begin(user, token);
+    // Reload the page, so that no data of the previous user stays in memory.
+    location.reload();
+  });
+  const user = { name: "user", required: true, autocomplete: "username" };
+  const password = { name: "password", autocomplete: "current-password" };
+  return form(
+    { class: "card sign-in", onSubmit },
+    h1(null, "Sign in"),
+    notReady && p({ class: "banner" }, `This node is not ready: ${notReady}.`),
+    labeled("User", input(user)),
+    labeled("Password", input({ ...password, type: "password" })),
+    alert,
+    button({ class: "primary" }, "Sign in"),
+  );
+}
+
+render(h(App, null), document.body.appendChild(document.createElement("div")));

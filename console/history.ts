@@ -1,0 +1,509 @@
+/**
+ * The History page. It shows a key or prefix at an earlier moment, compares two moments, and
+ * reverts the differences.
+ *
+ * @module
+ */
+
+import { type ComponentChildren, h, type VNode } from "preact";
+import { useMemo, useState } from "preact/hooks";
+import { fromLatin1, toLatin1 } from "../base/encoding/latin1.ts";
+import { counted, formatCount } from "../base/encoding/text.ts";
+import {
+  type Diff,
+  type Difference,
+  History,
+  type Moment,
+  type RevertResult,
+  type Version,
+} from "../client/history.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  type LeaseOrDeadline,
+} from "../proto/formats/deadline.ts";
+import { folderRange } from "../proto/formats/folder.ts";
+import { type Action, actionButton } from "./action.ts";
+import {
+  type Bytes,
+  keyRange,
+  keysIn,
+  node,
+  type Range,
+  toShown,
+} from "./api.ts";
+import {
+  commandText,
+  keyField,
+  keyText,
+  keyView,
+  keyWord,
+  preview,
+} from "./display.ts";
+import { type Ends, Timeline } from "./timeline.ts";
+import { timeText } from "./units.ts";
+import { href, hrefWith } from "./location.ts";
+import { ValueDiff, ValueView } from "./value.ts";
+import {
+  badge,
+  card,
+  cardOf,
+  columns,
+  empty,
+  grid,
+  type Loaded,
+  note,
+  numberColumn,
+  type PageProps,
+  quietButton,
+  tags,
+  useAttempt,
+  useLoad,
+  when,
+} from "./view.ts";
+
+const { a, button, code, details, div, li, section, span, summary, ul } = tags;
+
+const PAGE_KEYS = 100;
+/** A page of versions also ends at this size of its values. */
+const PAGE_BYTES = 1024 * 1024;
+const REFUSED_KEYS_SHOWN = 10;
+
+/** The keys and moments that the URL selects. Times are in Unix milliseconds. */
+interface Selection {
+  /** Undefined for a prefix. */
+  readonly key: Bytes | undefined;
+  readonly prefix: Bytes;
+  readonly range: Range;
+  readonly database: string;
+  readonly atMs: number;
+  /** The revision of the first state; 0 if `atMs` selects that state instead. */
+  readonly revision: number;
+  /** The time of the second state; 0 for now. */
+  readonly untilMs: number;
+  /** True to compare and revert only the keys whose newest change is a delete. */
+  readonly deletedOnly: boolean;
+}
+
+/** A selection whose two moments have been resolved to revisions. */
+interface Span extends Selection {
+  readonly diff: Diff;
+  /** Reverts `diff`. Throws if the database was replaced while the dialog was open. */
+  readonly revert: Diff["revert"];
+  /** The time of the second state. Unlike in a selection, it is never 0. */
+  readonly untilMs: number;
+}
+
+export function HistoryPage(
+  { parameters, database: { name: database } }: PageProps,
+): ComponentChildren {
+  const { key, prefix = "", view } = parameters;
+  const range = key === undefined ? folderRange(prefix) : keyRange(key);
+  const bounds = useLoad(async (signal): Promise<Ends> => {
+    const history = await historyIn(database);
+    const { oldestMs, nowMs } = await history.bounds({
+      ...keysIn(range),
+      signal,
+    });
+    return [oldestMs, nowMs];
+  }, [range]);
+  const [, nowMs = 0] = bounds.data ?? [];
+  const hasMoment = !!(parameters["at"] ?? parameters["revision"]);
+  const selection: Selection = {
+    ...{ key, prefix, range, database },
+    atMs: Number(parameters["at"]) || nowMs,
+    revision: Number(parameters["revision"]) || 0,
+    untilMs: Number(parameters["until"]) || 0,
+    deletedOnly: view === "deleted",
+  };
+  const loaded = useLoad(async (signal) => {
+    if (bounds.data === undefined) return;
+
+    // If the URL names no moment, the page shows the last change.
+    if (!hasMoment && await stepBack(selection, { signal })) return;
+    return await resolve(selection, signal);
+  }, [selection, nowMs, hasMoment]);
+  const View = view === "state" ? State : Changes;
+  const main = bounds.data && when(loaded, (span) => span && h(View, { span }));
+  const versions = key !== undefined &&
+    h(KeyVersions, { key, selected: key, database });
+  return [
+    controls(selection, { bounds, span: loaded.data }),
+    versions ? columns(versions, main) : main,
+  ];
+}
+
+async function historyIn(database: string): Promise<History> {
+  return new History(await node.client(database));
+}
+
+function firstMoment({ revision, atMs }: Selection): Moment {
+  return revision || new Date(atMs);
+}
+
+async function resolve(
+  selection: Selection,
+  signal: AbortSignal,
+): Promise<Span> {
+  const { database, untilMs } = selection;
+  const client = await node.client(database);
+  const diff = await diffOf(new History(client), selection, signal);
+  const revert: Diff["revert"] = async (options) => {
+    if (await node.client(database) === client) return diff.revert(options);
+    throw new Error(
+      `The database ${database} was created again or restored. Reload this page.`,
+    );
+  };
+  return { ...selection, diff, revert, untilMs: untilMs || diff.madeAtMs };
+}
+
+async function diffOf(
+  history: History,
+  { range, revision, atMs, untilMs, deletedOnly }: Selection,
+  signal: AbortSignal,
+): Promise<Diff> {
+  const until = untilMs ? new Date(untilMs) : undefined;
+  // The page shows the state after the millisecond `atMs`, which may be the time of a version.
+  const since = revision || new Date(atMs + 1);
+  return await history.diff({
+    ...keysIn(range),
+    since,
+    until,
+    deletedOnly,
+    signal,
+  });
+}
+
+function fromText({ revision, atMs }: Span): string {
+  return revision ? `revision ${revision}` : timeText(atMs);
+}
+
+/**
+ * Moves the first moment to just before the last change of the keys up to `until`. False if no
+ * key has changed.
+ */
+async function stepBack(
+  selection: Selection,
+  options: { until?: Moment; signal?: AbortSignal },
+): Promise<boolean> {
+  const history = await historyIn(selection.database);
+  const last = await history.lastChange({
+    ...keysIn(selection.range),
+    ...options,
+  });
+  if (last === null) return false;
+  location.replace(hrefWith({
+    at: last.timeMs ? String(last.timeMs - 1) : undefined,
+    revision: last.revision ? String(last.revision - 1) : undefined,
+  }));
+  return true;
+}
+
+function EarlierButton({ span }: { span: Span | undefined }): VNode {
+  const { handler, alert } = useAttempt();
+  const onClick = handler(async () => {
+    if (
+      span === undefined || await stepBack(span, { until: firstMoment(span) })
+    ) return;
+    throw new Error("The history has no earlier change.");
+  });
+  return div(
+    { class: "tools" },
+    button({ onClick }, "One change earlier"),
+    alert,
+  );
+}
+
+function controls(
+  { key, atMs, untilMs, ...rest }: Selection,
+  { bounds, span }: { bounds: Loaded<Ends>; span: Span | undefined },
+): VNode {
+  const hint = key === undefined ? "all keys" : "";
+  const fields = [
+    keyField("Prefix", "prefix", { hint }),
+    keyField("Or one key", "key"),
+  ];
+  return section(
+    { class: "card", "aria-label": "Selection" },
+    div({ class: "bar fields" }, fields),
+    when(bounds, (whole) => [
+      whole[0] > 0 &&
+      h(Timeline, { ...rest, whole, picked: [atMs, untilMs || whole[1]] }),
+      h(EarlierButton, { span }),
+    ]),
+  );
+}
+
+function viewSwitch(current: "state" | "deleted" | undefined): VNode {
+  const link = (text: string, view: typeof current) =>
+    a({ href: hrefWith({ view }), "aria-current": view === current }, text);
+  const links = [
+    link("Changes", undefined),
+    link("Deleted keys", "deleted"),
+    link("As it was", "state"),
+  ];
+  return div({ class: "switch" }, links);
+}
+
+/** The first items, at most `limit`. */
+async function take<Item>(
+  items: AsyncIterable<Item>,
+  limit: number,
+): Promise<Item[]> {
+  const taken: Item[] = [];
+  for await (const item of items) {
+    if (taken.push(item) === limit) break;
+  }
+  return taken;
+}
+
+function Changes({ span }: { span: Span }): VNode {
+  const [limit, setLimit] = useState(PAGE_KEYS);
+  const { diff } = span;
+  const list = useLoad((signal) => take(diff.list({ signal }), limit), [
+    span,
+    limit,
+  ]);
+  const { data: counts, error } = useLoad((signal) => diff.count({ signal }), [
+    span,
+  ]);
+  const total = counts ? counts.created + counts.changed + counts.deleted : 0;
+  if (diff.isBackward) {
+    return card(
+      "Changes",
+      null,
+      empty(
+        "The selected period ends before it starts. Select another period on the timeline.",
+      ),
+    );
+  }
+  const tools = [
+    viewSwitch(span.deletedOnly ? "deleted" : undefined),
+    total > 0 && actionButton("Revert", revertAction(span), "primary"),
+  ];
+  const title = `${span.deletedOnly ? "Keys deleted" : "Changes"} since ${
+    fromText(span)
+  }`;
+  const loaded = { ...list, error: list.error ?? error };
+  return cardOf({ title, tools }, loaded, (all) => {
+    if (all.length === 0) {
+      return empty("There are no such changes in the selected period.");
+    }
+    const sums = Object.entries(counts ?? {})
+      .map(([name, count]) => `${formatCount(count)} ${name}`);
+    return [
+      span.key === undefined && note(sums.join(", ")),
+      all.map((difference, at) => {
+        const key = toLatin1(difference.keyBytes);
+        return h(DifferenceRow, { difference, key, isOpen: at === 0 });
+      }),
+      total > all.length &&
+      quietButton("Show more", () => setLimit(all.length + PAGE_KEYS)),
+    ];
+  });
+}
+
+const TONES = { created: "good", changed: "warn", deleted: "bad" } as const;
+
+function DifferenceRow(
+  { difference, isOpen }: { difference: Difference; isOpen: boolean },
+): VNode {
+  const [open, setOpen] = useState(isOpen);
+  const { type, mayRevert, recreated } = difference;
+  const { from, to } = useMemo(() => ({
+    from: difference.from && toShown(difference.from),
+    to: difference.to && toShown(difference.to),
+  }), [difference]);
+  const entry = (to ?? from)!;
+  const kind = badge(type, TONES[type]);
+  const text = recreated
+    ? `created again as ${
+      preview(toShown(recreated))
+    }: a revert doesn't restore its old value`
+    : mayRevert
+    ? preview(entry)
+    : "can't be reverted: the key has a lease, its old value has expired, or it is too large";
+  return details(
+    { open, onToggle: (event) => setOpen(event.currentTarget.open) },
+    summary(
+      null,
+      kind,
+      keyView(entry.key),
+      span({ class: "note preview" }, text),
+    ),
+    open && from && to && from.lease !== to.lease &&
+      note(`Expiry: ${endText(from.lease)} → ${endText(to.lease)}`),
+    open && h(ValueDiff, { from, to }),
+  );
+}
+
+/** When a key with this lease or deadline is deleted. */
+function endText(lease: LeaseOrDeadline): string {
+  if (isDeadline(lease)) return timeText(deadlineOf(lease));
+  return lease === 0n ? "never" : `with lease ${lease}`;
+}
+
+function revertAction(span: Span): Action {
+  const { key, prefix, database, atMs, revision, untilMs } = span;
+  const operands = key === undefined ? [] : [keyWord(key)];
+  const options = {
+    deleted: span.deletedOnly,
+    prefix: key === undefined && keyWord(prefix),
+    revision: revision > 0 && String(revision),
+    at: revision === 0 && new Date(atMs).toJSON(),
+    until: new Date(untilMs).toJSON(),
+    database,
+  };
+  return {
+    title: span.deletedOnly
+      ? "Revert the deletes"
+      : `Revert to ${fromText(span)}`,
+    verb: "Revert",
+    about: h(RevertPreview, { span }),
+    isDestructive: true,
+    ...span.range.start === "" && { confirmation: "all" },
+    command: () => commandText("revert", operands, options),
+    run: (_, { signal, report }) =>
+      span.revert({ signal, onProgress: inWords(report) }).then(
+        outcomeView,
+      ),
+  };
+}
+
+function RevertPreview({ span }: { span: Span }): ComponentChildren {
+  const [progress, report] = useState("");
+  const { data, error } = useLoad(
+    (signal) =>
+      span.revert({ signal, dryRun: true, onProgress: inWords(report) })
+        .then((outcome) => outcomeText(outcome, "will be reverted")),
+    [],
+  );
+  const text = error?.message ?? data ?? `counting… ${progress}`;
+  const { key, prefix, database } = span;
+  const folder = prefix
+    ? `the keys that start with ${keyText(prefix)}`
+    : "all keys";
+  const keys = key === undefined ? folder : keyText(key);
+  return `For ${keys} in ${database}: ${text}`;
+}
+
+function inWords(report: (progress: string) => void) {
+  return (reverted: number) => report(`${counted(reverted, "key")} so far`);
+}
+
+/** The numbers of a revert in words. `verb` completes the first sentence. */
+function outcomeText(
+  { reverted, conflicts, recreated, skipped, refused, leftOut }: RevertResult,
+  verb: string,
+): string {
+  const changedLater = conflicts - (recreated?.count ?? 0);
+  return [
+    `${counted(reverted, "key")} ${verb}.`,
+    changedLater > 0 &&
+    `${changedLater} left alone because of changes after the selected period.`,
+    recreated &&
+    `${recreated.count} created again within the period. The list of deleted keys shows the old values.`,
+    skipped > 0 &&
+    `${skipped} left alone because the key has a lease, its old value has expired, or it is too large.`,
+    ...leftOut.map(({ description }) =>
+      `A revert changes only keys, so it leaves out ${description}.`
+    ),
+    refused.length > 0 &&
+    `${refused.length} left alone because an index refuses the old value:`,
+  ].filter(Boolean).join(" ");
+}
+
+/** What a revert has done, with the first keys that an index has refused. */
+function outcomeView(result: RevertResult): ComponentChildren {
+  const items = result.refused.slice(0, REFUSED_KEYS_SHOWN)
+    .map(({ keyBytes, error }) =>
+      li(null, keyView(toLatin1(keyBytes)), `: ${error.message}`)
+    );
+  return [
+    outcomeText(result, "reverted"),
+    items.length > 0 && ul(null, items),
+  ];
+}
+
+function State({ span }: { span: Span }): VNode {
+  const [limit, setLimit] = useState(PAGE_KEYS);
+  const loaded = useLoad((signal) => {
+    const query = {
+      limit: limit + 1,
+      keysOnly: span.key === undefined,
+      signal,
+    };
+    return Array.fromAsync(span.diff.entriesBefore(query), toShown);
+  }, [span, limit]);
+  const title = `As it was at ${fromText(span)}`;
+  return cardOf({ title, tools: viewSwitch("state") }, loaded, (all) => {
+    if (span.key !== undefined) {
+      const [entry] = all;
+      return entry
+        ? h(ValueView, { entry })
+        : empty("The key didn't exist at that time.");
+    }
+    const rows = all.slice(0, limit).map(({ key, version, modRevision }) => {
+      const link = keyView(
+        key,
+        hrefWith({ key, prefix: undefined }),
+      );
+      return [link, formatCount(version), modRevision];
+    });
+    const none = "No key had this prefix at that time.";
+    return [
+      grid(["Key", numberColumn("Version"), numberColumn("Revision")], rows, {
+        none,
+      }),
+      all.length > limit &&
+      quietButton("Show more", () => setLimit(limit + PAGE_KEYS)),
+    ];
+  });
+}
+
+/** One page of versions, each with the beginning of its value; null for a delete. */
+async function versionPage(all: AsyncIterable<Version>) {
+  const versions = [];
+  let bytes = 0;
+  for await (const { entry, ...time } of all) {
+    if (versions.length === PAGE_KEYS || bytes > PAGE_BYTES) {
+      return { versions, more: true };
+    }
+    versions.push({ ...time, text: entry && preview(toShown(entry)) });
+    bytes += entry?.value.length ?? 0;
+  }
+  return { versions, more: false };
+}
+
+function KeyVersions(
+  { selected: key, database }: { selected: Bytes; database: string },
+): VNode {
+  const [revision, showFrom] = useState(0);
+  const loaded = useLoad(async (signal) => {
+    const history = await historyIn(database);
+    return versionPage(history.versions(fromLatin1(key), { revision, signal }));
+  }, [key, revision]);
+  const tools = a(
+    { class: "button", href: href("keys", { key }) },
+    "Current value",
+  );
+  return cardOf({ title: "Versions", tools }, loaded, ({ versions, more }) => {
+    const rows = versions.map(({ revision, timeMs, text }) => {
+      const at = timeMs ? String(timeMs) : undefined;
+      return [
+        a({
+          href: hrefWith({ revision: String(revision), at }),
+        }, revision),
+        timeMs ? timeText(timeMs) : "earlier",
+        text === null ? badge("deleted", "bad") : code(null, text),
+      ];
+    });
+    const none = "The history has no versions of this key.";
+    return [
+      grid(["Revision", "Time", "Value"], rows, { none }),
+      revision > 0 && quietButton("Newest", () => showFrom(0)),
+      more &&
+      quietButton("Older", () => showFrom(versions.at(-1)!.revision - 1)),
+    ];
+  });
+}

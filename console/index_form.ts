@@ -1,0 +1,53 @@
+/**
+ * An index as forms, URLs and commands have it: its prefix is `Bytes`, and its conditions are
+ * texts.
+ *
+ * @module
+ */
+
+import { fromLatin1 } from "../base/encoding/latin1.ts";
+import {
+  type FieldValue,
+  type IndexDefinition,
+  toIndex,
+} from "../client/operations/index_query.ts";
+import { Prefix } from "../client/calls/prefix.ts";
+import { decodeExtendedJson } from "../proto/formats/extended_json.ts";
+import { fieldText, isDescending } from "../proto/formats/index_field.ts";
+import { typedValueJson } from "../proto/formats/index_text.ts";
+
+export type Index = ReturnType<typeof toIndex>;
+
+/** How the values of a column are sorted. */
+export type Order = "ascending" | "descending";
+
+/** The order in which an index has the values of a field. */
+export function orderOf(field: string): Order {
+  return isDescending(field) ? "descending" : "ascending";
+}
+
+/** Parses a value that the user typed. The library checks later that it is a `FieldValue`. */
+export function typedValue(word: string): FieldValue {
+  return decodeExtendedJson(typedValueJson(word)) as FieldValue;
+}
+
+export function fromDefinition(definition: IndexDefinition): Index {
+  return toIndex(definition, new Prefix(""));
+}
+
+export function toDefinition(
+  { prefix, fields, where = [], ...rest }: Index,
+): IndexDefinition {
+  const values = new Map(
+    where.map(({ field, equals }) => [field, typedValue(equals)]),
+  );
+  if (values.size < where.length) {
+    throw new Error("A field can have only one condition.");
+  }
+  return {
+    ...rest,
+    prefix: fromLatin1(prefix),
+    fields: fields.map(fieldText),
+    where: Object.fromEntries(values),
+  };
+}

@@ -1,0 +1,308 @@
+/**
+ * The indexes on the page Keys: a list for the open prefix, the columns that they sort, and a query
+ * of the selected index.
+ *
+ * @module
+ */
+
+import { type ComponentChildren, h } from "preact";
+import { fromLatin1 } from "../base/encoding/latin1.ts";
+import { formatCount } from "../base/encoding/text.ts";
+import { hasCode } from "../base/errors.ts";
+import type { DatabaseInfo } from "../client/databases/databases.ts";
+import type { IndexInfo } from "../client/indexes/indexes.ts";
+import {
+  fieldText,
+  parseField,
+  pathOfField,
+} from "../proto/formats/index_field.ts";
+import {
+  optionTexts,
+  stateText,
+  typedCondition,
+  typedFields,
+} from "../proto/formats/index_text.ts";
+import {
+  EVERY_TENANT,
+  isDeclaration,
+  shownPath,
+} from "../proto/formats/tenant.ts";
+import { type Action, actionButton, type Answers } from "./action.ts";
+import { type Bytes, node } from "./api.ts";
+import {
+  indexCommand,
+  keyText,
+  keyView,
+  lineOf,
+  utf8BytesOf,
+} from "./display.ts";
+import {
+  fromDefinition,
+  type Index,
+  type Order,
+  orderOf,
+  toDefinition,
+} from "./index_form.ts";
+import { currentPlace, href, hrefWith, selectionHref } from "./location.ts";
+import { QueryCard } from "./query.ts";
+import type { Sorting } from "./records.ts";
+import {
+  ACTIONS_COLUMN,
+  badge,
+  cardOf,
+  grid,
+  type Loaded,
+  numberColumn,
+  type PageProps,
+  tags,
+  useLoad,
+  when,
+} from "./view.ts";
+
+const { a, code, div, p } = tags;
+
+/** The list shows at most this many indexes. A longer prefix leads to the others. */
+const SHOWN_INDEXES_MAX = 100;
+const POLL = { everyMs: 2000 };
+const TONES = { ready: "good", building: "warn", failed: "bad" } as const;
+
+export type IndexesProps = PageProps & {
+  readonly prefix: Bytes;
+  readonly indexes: Loaded<ListedIndex[]>;
+};
+
+export type ListedIndex = IndexInfo & { readonly index: Index };
+
+/** Identifies an index in the URL. */
+function idOf(index: Index): Bytes {
+  const { prefix, name, fields, unique } = index;
+  const parts = [name, fields, unique, ...optionTexts(index)];
+  return prefix + utf8BytesOf(JSON.stringify(parts));
+}
+
+/** The URL of a new query of the index with this id; without an id, of the open folder. */
+function queryHref(index?: Bytes, order?: Order): string {
+  const { prefix, search, folder } = currentPlace().parameters;
+  return href("keys", { prefix, search, folder, index, order });
+}
+
+/** The indexes whose prefix begins with `prefix`, from all shards. */
+async function listIndexes(
+  { database, prefix, isStale: allowStale }: Omit<IndexesProps, "indexes">,
+  signal: AbortSignal,
+): Promise<ListedIndex[]> {
+  const { indexes } = await node.client(database.name);
+  // The list is refused if it has no index that the user may read.
+  const none = (error: unknown) =>
+    hasCode(error, "PERMISSION_DENIED") ? [] : Promise.reject(error);
+  const all = await indexes.list({
+    prefix: fromLatin1(prefix),
+    allowStale,
+    signal,
+  }).catch(none);
+  return all.map((info) => ({ ...info, index: fromDefinition(info) })).sort((
+    a,
+    b,
+  ) => idOf(a.index) < idOf(b.index) ? -1 : 1);
+}
+
+/** Polls the indexes of the open prefix, unless the page shows a key instead. */
+export function useIndexes(
+  props: PageProps & { prefix: Bytes },
+): Loaded<ListedIndex[]> {
+  const isShown = props.parameters["key"] === undefined;
+  const load = async (signal: AbortSignal) =>
+    isShown ? await listIndexes(props, signal) : [];
+  return useLoad(load, [props.prefix, props.isStale, isShown], POLL);
+}
+
+/**
+ * The columns by which the records of a prefix can be sorted: the first field of each index with
+ * exactly that prefix. A partial index doesn't count, because a click would hide records.
+ */
+export function sortableColumns(
+  { data = [] }: Loaded<ListedIndex[]>,
+  prefix: Bytes,
+): Sorting {
+  const usable = data.filter(({ index, state, where }) =>
+    state === "ready" && index.prefix === prefix && where === undefined
+  );
+  return new Map(
+    usable.map(({ index }) => {
+      const first = index.fields[0]!;
+      return [pathOfField(first), {
+        href: queryHref(idOf(index), orderOf(first)),
+      }];
+    }),
+  );
+}
+
+/** Links to the queries of the open folder's indexes, and to the filter that needs no index. */
+export function FilterLinks(
+  { prefix, indexes }: IndexesProps,
+): ComponentChildren {
+  const links = (indexes.data ?? [])
+    .filter(({ index, state }) => state === "ready" && index.prefix === prefix)
+    .map(({ index }) =>
+      a(
+        { href: queryHref(idOf(index)) },
+        `Filter by ${index.name}`,
+      )
+    );
+  const { parameters } = currentPlace();
+  const scan = hrefWith({ field: parameters["field"] ?? "" });
+  return div(
+    { class: "tools" },
+    links,
+    a({ href: scan }, "Filter by any field"),
+  );
+}
+
+export function IndexList(
+  { database, prefix, indexes }: IndexesProps,
+): ComponentChildren {
+  const tools = actionButton("New index", createAction(database, prefix), "");
+  return cardOf({ title: "Indexes", tools }, indexes, (all) => {
+    const shown = all.slice(0, SHOWN_INDEXES_MAX);
+    const rows = shown.map((info) => indexRow(info, database));
+    const headings = [
+      "Index",
+      "Fields",
+      "State",
+      numberColumn("Entries"),
+      ACTIONS_COLUMN,
+    ];
+    const none = "There are no indexes for this folder or its subfolders.";
+    return [
+      grid(headings, rows, { none }),
+      all.length > shown.length &&
+      p(
+        { class: "note" },
+        "There are more indexes than this list can show. Open a folder to see only its indexes.",
+      ),
+      shown.some(({ index }) => isDeclaration(index.prefix)) &&
+      p(
+        { class: "note" },
+        "An index with the prefix */ covers every tenant. To query it, open the folder of one tenant.",
+      ),
+      shown.map(({ error }) => error && p({ class: "banner" }, error.message)),
+    ];
+  });
+}
+
+/** The query of the index that the URL selects. */
+export function SelectedQuery(props: IndexesProps): ComponentChildren {
+  const { indexes, parameters: { index: key } } = props;
+  // After an error, the last list still serves, so that the form keeps what the user has typed.
+  if (indexes.data === undefined) return when(indexes, () => null);
+  const { index } = indexes.data.find(({ index }) => idOf(index) === key) ?? {};
+  if (index === undefined) {
+    const closer = a({ href: queryHref() }, "Close the query");
+    return p(
+      { class: "state" },
+      "This folder doesn't have the selected index. Somebody may have dropped it. ",
+      closer,
+    );
+  }
+  const sortable = sortableColumns(indexes, index.prefix);
+  return h(QueryCard, { ...props, key, index, sortable });
+}
+
+function indexRow(
+  info: ListedIndex,
+  database: DatabaseInfo,
+): ComponentChildren[] {
+  const { index, state, entries, isInherited } = info;
+  const isDeclared = isDeclaration(index.prefix);
+  const hasQuery = state === "ready" && !isDeclared;
+  const link = a({ href: queryHref(idOf(index)) }, index.name);
+  const options = [...index.unique ? ["unique"] : [], ...optionTexts(index)];
+  if (isDeclared) options.push("all tenants");
+  if (isInherited) options.push("inherited");
+  return [
+    [keyView(shownPath(index.prefix)), " ", hasQuery ? link : index.name],
+    [
+      code(null, index.fields.map(fieldText).join(", ")),
+      options.map((text) => [" ", badge(text)]),
+    ],
+    badge(stateText(info), TONES[state]),
+    formatCount(entries),
+    !isInherited && actionButton("Drop", dropAction(index, database)),
+  ];
+}
+
+function createAction(database: DatabaseInfo, prefix: Bytes): Action {
+  const shown = lineOf(prefix);
+  const conditionsOf = (answer: Answers) =>
+    answer("Conditions").split("\n").filter((line) => line.trim()).map(
+      typedCondition,
+    );
+  const indexOf = (answer: Answers): Index => ({
+    prefix: (answer("In every tenant") === "yes" ? EVERY_TENANT : "") +
+      utf8BytesOf(answer("Prefix")),
+    name: answer("Name"),
+    fields: typedFields(answer("Fields") || answer("Name")).map(parseField),
+    unique: answer("Unique") === "yes",
+    ignoreCase: answer("Ignore case") === "yes" || undefined,
+    where: conditionsOf(answer).filter((condition) => condition !== null),
+  });
+  return {
+    title: "New index",
+    verb: "Create",
+    about:
+      "An index finds and sorts JSON records by their fields. Separate several fields with commas, as in customer, address.city. A field with a minus, such as -score, sorts downwards. If you enter no fields, the name of the index is its field. To index only some records, enter conditions such as deletedAt=null, one per line; a record must meet them all. For an index in every tenant, leave the tenant out of the prefix: member/ then covers acme/member/ and so on. Programs can keep writing while the index is built.",
+    questions: [
+      {
+        name: "Prefix",
+        value: utf8BytesOf(shown) === prefix ? shown : "",
+        isOptional: true,
+      },
+      { name: "Name" },
+      { name: "Fields", isOptional: true },
+      { name: "Unique", kind: ["no", "yes"] },
+      { name: "Ignore case", kind: ["no", "yes"] },
+      { name: "Conditions", kind: "lines", isOptional: true },
+      { name: "In every tenant", kind: ["no", "yes"] },
+    ],
+    command: (answer) =>
+      indexCommand("create", indexOf(answer), { database: database.name }),
+    async run(answer) {
+      if (conditionsOf(answer).includes(null)) {
+        throw new Error("Write each condition as FIELD=VALUE.");
+      }
+      const index = indexOf(answer);
+      const { indexes } = await node.client(database.name);
+      await indexes.create(toDefinition(index), { wait: false });
+      // The list has only the indexes of the open prefix.
+      if (index.prefix.startsWith(prefix)) return;
+      location.assign(
+        selectionHref(
+          "folder",
+          isDeclaration(index.prefix) ? "" : index.prefix,
+        ),
+      );
+    },
+  };
+}
+
+function dropAction(index: Index, database: DatabaseInfo): Action {
+  const keys = index.prefix === ""
+    ? "all keys"
+    : keyText(shownPath(index.prefix));
+  const effect = index.unique
+    ? "Without this unique index, programs can store duplicates. "
+    : "";
+  return {
+    title: `Drop the index ${index.name}`,
+    verb: "Drop",
+    about:
+      `This removes the index of ${keys}, and keeps the records. ${effect}If a program still declares the index, that program will create it again.`,
+    isDestructive: true,
+    confirmation: index.name,
+    command: () => indexCommand("drop", index, { database: database.name }),
+    async run() {
+      const { indexes } = await node.client(database.name);
+      await indexes.drop(toDefinition(index));
+    },
+  };
+}

@@ -1,0 +1,624 @@
+/**
+ * The page with the tree of keys. The selected key, or the records of a folder or a query, are
+ * beside the tree, and in a narrow window above it.
+ *
+ * @module
+ */
+
+import { type ComponentChildren, h, type VNode } from "preact";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { hasCode } from "../base/errors.ts";
+import { fromLatin1, prefixEnd, toLatin1 } from "../base/encoding/latin1.ts";
+import { counted, formatCount } from "../base/encoding/text.ts";
+import { Admin, type TreeNode } from "../client/admin.ts";
+import type { Client, Entry, ListOptions } from "../client/client.ts";
+import type { DatabaseInfo } from "../client/databases/databases.ts";
+import { LowLevel, type Transaction } from "../client/low_level.ts";
+import { Users } from "../client/users.ts";
+import { denoKvParts, folderRange } from "../proto/formats/folder.ts";
+import { type Action, actionButton, type FormQuestion } from "./action.ts";
+import {
+  type Bytes,
+  keyRange,
+  keysIn,
+  node,
+  session,
+  type ShownEntry,
+  toShown,
+} from "./api.ts";
+import {
+  commandText,
+  expiryText,
+  keyField,
+  keyOf,
+  keyText,
+  keyView,
+  keyWord,
+  lineOf,
+  utf8BytesOf,
+} from "./display.ts";
+import {
+  FilterLinks,
+  type IndexesProps,
+  IndexList,
+  SelectedQuery,
+  sortableColumns,
+  useIndexes,
+} from "./indexes.ts";
+import { sizeText } from "./units.ts";
+import { href, selectionHref } from "./location.ts";
+import {
+  entryRow,
+  PAGE_ROWS,
+  Records,
+  type Row,
+  type RowPage,
+  treeLink,
+} from "./records.ts";
+import { filterOf, ScanForm, ScanResults } from "./scan_view.ts";
+import { EDITED_BYTES_MAX, ValueEditor, ValueView } from "./value.ts";
+import {
+  badge,
+  card,
+  cardOf,
+  empty,
+  focus,
+  type Loaded,
+  note,
+  type PageProps,
+  quietButton,
+  tags,
+  useLoad,
+  when,
+} from "./view.ts";
+
+const { a, button, code, dd, div, dl, dt, li, p, section, span, ul } = tags;
+
+/** A key or folder in the tree. */
+type Item = Omit<TreeNode, "key"> & { readonly key: Bytes };
+
+interface Query {
+  readonly prefix: Bytes;
+  readonly search?: Bytes;
+  /** Default: the first page. */
+  readonly start?: Bytes;
+}
+
+/** The table of a folder shows only the size of a larger value, and doesn't download it. */
+const TABLE_VALUE_BYTES_MAX = 512 * 1024;
+/**
+ * How often the page looks for changes. A search reads through all keys, so it is repeated less
+ * often.
+ */
+const POLL = { everyMs: 2000 };
+const SEARCH_POLL = { everyMs: 20_000 };
+
+function idOf({ isFolder, key }: Item): string {
+  return `${isFolder}${key}`;
+}
+
+/** One page of a level of the tree, from all shards. `next` is empty after the last page. */
+async function browse(
+  { database, isStale }: Pick<PageProps, "database" | "isStale">,
+  query: Query,
+  signal: AbortSignal,
+): Promise<{ nodes: Item[]; next: Bytes }> {
+  const { prefix, search = "", start = "" } = query;
+  const pages = new Admin(await node.client(database.name)).browse({
+    prefix: fromLatin1(prefix),
+    search: fromLatin1(search),
+    start: fromLatin1(start),
+    allowStale: isStale,
+    signal,
+  });
+  const { nodes = [], next } = (await pages.next()).value ?? {};
+  return {
+    nodes: nodes.map((item) => ({ ...item, key: toLatin1(item.key) })),
+    next: next ? toLatin1(next) : "",
+  };
+}
+
+/** Unlike `get`, a list has only one attempt, and can leave out the value. */
+async function readEntry(
+  kv: Client,
+  { key, ...options }: ListOptions & { key: Bytes },
+): Promise<Entry | null> {
+  const entries = kv.list({ ...keysIn(keyRange(key)), ...options });
+  return (await entries.next()).value ?? null;
+}
+
+/**
+ * The folders and keys that the user's roles allow reading. The tree shows them as its top level if
+ * the user may not browse the whole database.
+ */
+async function permitted(
+  { name }: DatabaseInfo,
+  signal: AbortSignal,
+): Promise<Item[]> {
+  const users = new Users(await node.client(name), { signal });
+  const { roles } = await users.list(session.user);
+  const ranges = roles.flatMap(({ permissions }) => permissions)
+    .filter(({ access, database }) =>
+      access !== "write" && (database || "default") === name
+    );
+  const nodes = ranges.flatMap((range) => {
+    const [key, end] = [toLatin1(range.start), toLatin1(range.end)];
+    const isFolder = end === prefixEnd(key);
+    return isFolder || end === `${key}\0`
+      ? { key, isFolder, keys: 0, bytes: 0, isEstimate: false, lease: 0n }
+      : [];
+  });
+  return [...new Map(nodes.map((item) => [item.key, item])).values()];
+}
+
+export function Keys(props: PageProps): ComponentChildren {
+  const { prefix = "", search = "", key, folder, index } = props.parameters;
+  const open = { ...props, prefix: folder ?? prefix };
+  const shown = { ...open, indexes: useIndexes(open) };
+  // A new selection appears at the top, but the user may have made it further down.
+  useEffect(() => void scrollTo(0, 0), [key, folder, index]);
+  const keepsOthers = true;
+  const fields = [
+    keyField("Prefix", "prefix", { hint: "all keys", keepsOthers }),
+    keyField("Search", "search", { hint: "part of a key", keepsOthers }),
+    actionButton(
+      "New key",
+      createAction(props.database, folder ?? prefix),
+      "primary",
+    ),
+  ];
+  const top = h(Level, { ...props, prefix, search, isTop: true });
+  const tree = section(
+    { class: "card", "aria-label": "Tree" },
+    div({ class: "bar fields" }, fields),
+    div({ class: "tree" }, ul(null, top)),
+  );
+  if (key !== undefined) {
+    const panel = h(KeyPanel, { ...props, key, selected: key });
+    return div(
+      { class: "columns browser" },
+      tree,
+      div({ class: "selection" }, panel),
+    );
+  }
+  // A typed prefix counts as a folder, unless it only narrows a search.
+  const isFolder = folder !== undefined || search === "" && prefix !== "";
+  const list = h(IndexList, shown);
+  if (index === undefined && !isFolder) {
+    const hint =
+      "Select a key to see its value, or a folder to see its records.";
+    return div(
+      { class: "columns browser" },
+      tree,
+      list,
+      p({ class: "note hint" }, hint),
+    );
+  }
+  const table = index === undefined
+    ? [h(FilterLinks, shown), h(FolderPanel, { ...shown, key: shown.prefix })]
+    : h(SelectedQuery, shown);
+  return div(
+    { class: "columns browser with-table" },
+    tree,
+    div({ class: "selection" }, table, list),
+  );
+}
+
+type LevelProps = PageProps & Query & { readonly isTop?: boolean };
+
+/** One page of the children of a folder, and the next pages once the user asks for them. */
+function Level(props: LevelProps): ComponentChildren {
+  const { prefix, search = "", start = "", isTop, database, isStale } = props;
+  const id = JSON.stringify([prefix, search]);
+  const [extended, extend] = useState("");
+  const load = (signal: AbortSignal) =>
+    browse(props, { prefix, search, start }, signal).catch(async (error) => {
+      const isForbiddenTop = hasCode(error, "PERMISSION_DENIED") &&
+        prefix + search === "" && session.user !== "";
+      const nodes = isForbiddenTop ? await permitted(database, signal) : [];
+      if (nodes.length === 0) throw error;
+      return { nodes, next: "" };
+    });
+  const page = useLoad(load, [id, start, isStale], search ? SEARCH_POLL : POLL);
+  if (page.error || !page.data) return li(null, when(page, () => null));
+  const { nodes, next } = page.data;
+  if (nodes.length === 0 && next === "") {
+    const text = start !== ""
+      ? "There are no more keys."
+      : prefix + search !== ""
+      ? "No key matches."
+      : "This database has no keys yet.";
+    return li(null, empty(text));
+  }
+  const parent = isTop ? "" : prefix;
+  return [
+    nodes.map((item) => h(Branch, { ...props, key: idOf(item), item, parent })),
+    next !== "" &&
+    (extended === id
+      ? h(Level, { ...props, start: next })
+      : li(null, quietButton("Show more", () => extend(id)))),
+  ];
+}
+
+function Branch(
+  { item, parent, ...props }: LevelProps & { item: Item; parent: Bytes },
+): VNode {
+  const { key, folder } = props.parameters;
+  const selected = key ?? folder ?? "";
+  const hasSelection = item.isFolder && selected.startsWith(item.key);
+  const [isOpen, setOpen] = useState(hasSelection);
+  // A row of the table can select something within a closed folder.
+  useEffect(() => setOpen((isOpen) => isOpen || hasSelection), [selected]);
+  const name = keyText(item.key, parent) || "(this prefix)";
+  const expiry = expiryText(item.lease);
+  const kind = item.isFolder ? "folder" : "key";
+  const count = item.isFolder && item.keys > 0 && counted(item.keys, "key");
+  const size = `${item.isEstimate ? "~" : ""}${sizeText(item.bytes)}`;
+  const isCurrent = item.key === props.parameters[kind];
+  const onClick = () => setOpen(!isOpen || !isCurrent);
+  const row = a(
+    {
+      href: selectionHref(kind, item.key),
+      "aria-current": isCurrent,
+      ref: isCurrent ? reveal : null,
+      ...item.isFolder && { "aria-expanded": isOpen, onClick },
+    },
+    code(null, name),
+    expiry && badge(expiry),
+    span({ class: "note count" }, count),
+    span({ class: "note size" }, item.keys > 0 && size),
+  );
+  const below = { ...props, prefix: item.key, start: "", isTop: false };
+  return li(null, row, isOpen && ul(null, h(Level, below)));
+}
+
+/** Scrolls the tree to its selected row. `scrollIntoView` would move the window, too. */
+function reveal(row: HTMLElement | null): void {
+  const tree = row?.closest(".tree");
+  if (!row || !tree) return;
+  const [inner, outer] = [
+    row.getBoundingClientRect(),
+    tree.getBoundingClientRect(),
+  ];
+  if (inner.top < outer.top || inner.bottom > outer.bottom) {
+    tree.scrollTop += inner.top - outer.top;
+  }
+}
+
+/**
+ * Polls a key; the data is null while the key doesn't exist. A value may have megabytes, so each
+ * poll fetches only the key's revision, and the value only if it has changed.
+ */
+function useEntry(
+  key: Bytes,
+  { database, allowStale }: { database: string; allowStale: boolean },
+): Loaded<ShownEntry | null> {
+  const last = useRef<ShownEntry | null>(null);
+  const load = async (signal: AbortSignal) => {
+    const kv = await node.client(database);
+    const options = { key, allowStale, signal };
+    if (last.current !== null) {
+      const { value, modRevision } = last.current;
+      const now = await readEntry(kv, { ...options, keysOnly: true });
+      if (now?.modRevision === modRevision) return { ...toShown(now), value };
+    }
+    const entry = await readEntry(kv, options);
+    return last.current = entry && toShown(entry);
+  };
+  return useLoad(load, [database], POLL);
+}
+
+function KeyPanel(
+  { database: { name: database }, isStale, selected: key }: PageProps & {
+    selected: Bytes;
+  },
+): VNode {
+  /**
+   * The entry that is being edited. Null before the first edit; false after an edit, which returns
+   * the focus to the button "Edit".
+   */
+  const [edited, edit] = useState<ShownEntry | false | null>(null);
+  const loaded = useEntry(key, { database, allowStale: isStale });
+  const entry = loaded.data;
+  const isLarge = (entry?.value.length ?? 0) > EDITED_BYTES_MAX;
+  const ref = edited === false ? focus : null;
+  const tools = [
+    entry && !isLarge && button({ onClick: () => edit(entry), ref }, "Edit"),
+    a({ class: "button", href: href("history", { key }) }, "History"),
+    entry && [
+      actionButton("TTL", expireAction(entry, database), ""),
+      actionButton("Rename", renameAction(entry, database), ""),
+      actionButton("Delete", deleteKeyAction(entry, database), ""),
+    ],
+  ];
+  const title = keyView(key);
+  const onClose = () => edit(false);
+  if (edited) {
+    return card(
+      title,
+      null,
+      h(ValueEditor, { entry: edited, database, onClose }),
+    );
+  }
+  return cardOf({ title, tools }, loaded, (entry) => {
+    if (entry === null) {
+      return empty(
+        "This key doesn't exist. If it was deleted recently, you can find its old value under History.",
+      );
+    }
+    const expiry = expiryText(entry.lease) || "never";
+    const facts = Object.entries({
+      Size: sizeText(entry.value.length),
+      Version: formatCount(entry.version),
+      Revision: String(entry.modRevision),
+      Expiry: expiry === "lease" ? `lease ${entry.lease}` : expiry,
+    }).map(([name, text]) => div(null, dt(null, name), dd(null, text)));
+    return [
+      dl({ class: "facts" }, facts),
+      h(ValueView, { entry }),
+      isLarge && note("To change a value of this size, use dkv put --file."),
+    ];
+  });
+}
+
+/** One page of the keys and subfolders that are directly in a folder. */
+async function folderRows(
+  props: PageProps,
+  query: Query,
+  signal: AbortSignal,
+): Promise<RowPage> {
+  const { nodes, next } = await browse(props, query, signal);
+  const kv = await node.client(props.database.name);
+  const rowsOf = async (item: Item): Promise<Row[]> => {
+    const { key, isFolder, keys, bytes, lease } = item;
+    if (isFolder) {
+      return [{
+        kind: "folder",
+        key,
+        lease: 0n,
+        content: `Folder with ${counted(keys, "key")}`,
+      }];
+    }
+    if (bytes > TABLE_VALUE_BYTES_MAX) {
+      return [{
+        kind: "key",
+        key,
+        lease,
+        content: `Value of ${sizeText(bytes)}`,
+      }];
+    }
+    const entry = await readEntry(kv, {
+      key,
+      allowStale: props.isStale,
+      signal,
+    });
+    return entry === null ? [] : [entryRow(entry)];
+  };
+  const rows = await Promise.all(nodes.slice(0, PAGE_ROWS).map(rowsOf));
+  return { rows: rows.flat(), next: nodes[PAGE_ROWS]?.key ?? next };
+}
+
+function FolderPanel(props: IndexesProps): VNode {
+  const { database, isStale, prefix } = props;
+  const filter = filterOf(props.parameters);
+  const load = async (signal: AbortSignal) => {
+    const kv = await node.client(database.name);
+    return kv.count({
+      ...keysIn(folderRange(prefix)),
+      allowStale: isStale,
+      signal,
+    });
+  };
+  const loaded = useLoad(load, [prefix, isStale], POLL);
+  const { data: keys = 0 } = loaded;
+  const tools = [
+    a({ class: "button", href: href("history", { prefix }) }, "History"),
+    a({ class: "button", href: href("live", { prefix }) }, "Live"),
+    // Above a filtered table, this button would seem to delete only the records of the table.
+    keys > 0 && filter === null &&
+    actionButton("Delete", deleteFolderAction(prefix, { database, keys }), ""),
+  ];
+  return card(
+    [treeLink(), keyView(prefix)],
+    tools,
+    "field" in props.parameters && h(ScanForm, props),
+    // A scan outlasts a failed count, for example one that the quota has refused.
+    filter === null
+      ? when(loaded, (keys) => h(FolderTable, { ...props, keys }))
+      : h(ScanResults, {
+        ...props,
+        key: JSON.stringify(filter),
+        filter,
+        keys: loaded.data,
+      }),
+  );
+}
+
+function FolderTable(
+  props: IndexesProps & { keys: number },
+): ComponentChildren {
+  const { isStale, prefix, indexes, keys, parameters: { start = "" } } = props;
+  const loadPage = (signal: AbortSignal) =>
+    folderRows(props, { prefix, start }, signal);
+  const page = useLoad(loadPage, [start, isStale]);
+  const summary = `This folder has ${counted(keys, "key")}.`;
+  const none = "There are no keys here.";
+  const sorting = sortableColumns(indexes, prefix);
+  return h(Records, { page, start, folder: prefix, summary, none, sorting });
+}
+
+const TTL: FormQuestion = {
+  name: "TTL in seconds",
+  kind: "number",
+  isOptional: true,
+};
+
+/** The option for a typed TTL, which may be empty. */
+function ttlOption(seconds: string): { ttlMs?: number } {
+  const ttlMs = Math.ceil(1000 * Number(seconds));
+  return ttlMs ? { ttlMs } : {};
+}
+
+/** Throws an error with the text `refusal` unless the comparisons hold. */
+async function writeIf(
+  transaction: Transaction,
+  { database, refusal }: { database: string; refusal: string },
+): Promise<void> {
+  const store = new LowLevel(await node.client(database));
+  if (!(await store.transact(transaction)).succeeded) throw new Error(refusal);
+}
+
+function createAction(database: DatabaseInfo, prefix: Bytes): Action {
+  const shown = lineOf(prefix);
+  return {
+    title: "New key",
+    verb: "Create",
+    questions: [
+      { name: "Key", value: utf8BytesOf(shown) === prefix ? shown : "" },
+      { name: "Value", kind: "lines", isOptional: true },
+      TTL,
+    ],
+    command: (answer) =>
+      commandText("put", [answer("Key"), answer("Value")], {
+        ttl: answer(TTL.name) !== "" && `${answer(TTL.name)}s`,
+        database: database.name,
+      }),
+    async run(answer) {
+      const [key, value] = [answer("Key"), answer("Value")];
+      await writeIf({
+        compares: [{ key, version: 0 }],
+        then: [{ type: "put", key, value, ...ttlOption(answer(TTL.name)) }],
+      }, {
+        database: database.name,
+        refusal: "This key already exists. Select it to edit its value.",
+      });
+      location.assign(selectionHref("key", utf8BytesOf(key)));
+    },
+  };
+}
+
+const CHANGED =
+  "Somebody has changed this key since you opened this dialog, so your change was not made. Close the dialog, check the key, and try again.";
+
+function expireAction(
+  { key, modRevision }: ShownEntry,
+  database: string,
+): Action {
+  return {
+    title: "Change the TTL",
+    verb: "Change",
+    about:
+      "The key is deleted this many seconds from now. This replaces its current TTL or lease. If you leave the field empty, the key never expires.",
+    questions: [TTL],
+    command(answer) {
+      const time = answer(TTL.name) ? `${answer(TTL.name)}s` : "never";
+      return commandText("expire", [keyWord(key), time], { database });
+    },
+    run(answer) {
+      const expiry = { lease: 0n, ...ttlOption(answer(TTL.name)) };
+      return writeIf({
+        compares: [{ key: fromLatin1(key), modRevision }],
+        then: [{
+          type: "modify",
+          function: "keep",
+          key: fromLatin1(key),
+          ...expiry,
+        }],
+      }, { database, refusal: CHANGED });
+    },
+  };
+}
+
+function renameAction(
+  { key, modRevision }: ShownEntry,
+  database: string,
+): Action {
+  const name = "New name";
+  return {
+    title: "Rename this key",
+    verb: "Rename",
+    about:
+      "The key keeps its value, and its TTL or lease. The new name must not be in use.",
+    questions: [{ name, value: keyWord(key) }],
+    command: (answer) =>
+      commandText("rename", [keyWord(key), answer(name)], { database }),
+    async run(answer) {
+      const isDenoKv = denoKvParts(key).length > 0;
+      const newKey = isDenoKv && keyOf(answer(name)) ||
+        utf8BytesOf(answer(name));
+      const [from, to] = [fromLatin1(key), fromLatin1(newKey)];
+      await writeIf({
+        compares: [{ key: from, modRevision }, { key: to, version: 0 }],
+        then: [{ type: "rename", from, to }],
+      }, {
+        database,
+        refusal: "The new name is taken, or somebody has changed this key.",
+      });
+      location.assign(selectionHref("key", newKey));
+    },
+  };
+}
+
+function deleteKeyAction(entry: ShownEntry, database: string): Action {
+  const { key, modRevision } = entry;
+  const place = `the database ${database}`;
+  return {
+    title: "Delete this key",
+    verb: "Delete",
+    about: `This removes ${keyText(key)} from ${place}.`,
+    isDestructive: true,
+    command: () => commandText("del", [keyWord(key)], { database }),
+    run: () =>
+      writeIf({
+        compares: [{ key: fromLatin1(key), modRevision }],
+        then: [{ type: "delete", key: fromLatin1(key) }],
+      }, { database, refusal: CHANGED }),
+  };
+}
+
+/** For each batch of a delete, as in `dkv del`. */
+const DELETE_TIMEOUT_MS = 120_000;
+
+function deleteFolderAction(
+  prefix: Bytes,
+  { database, keys }: Pick<PageProps, "database"> & { keys: number },
+): Action {
+  const folder = keysIn(folderRange(prefix));
+  const which = `all keys that start with ${keyText(prefix)}`;
+  return {
+    title: "Delete this folder",
+    verb: `Delete ${counted(keys, "key")}`,
+    about: `This removes ${which} from the database ${database.name}.`,
+    isDestructive: true,
+    command: () =>
+      commandText("del", [], {
+        prefix: keyWord(prefix),
+        database: database.name,
+      }),
+    async run(_, { signal }) {
+      const kv = await node.client(database.name);
+      const now = await kv.count({ ...folder, signal });
+      if (now > 2 * keys) {
+        const size = counted(now, "key");
+        throw new Error(
+          `Nothing was deleted, because the folder has grown to ${size} since you opened this dialog. Close the dialog, and check the folder again.`,
+        );
+      }
+      let firstMs = Infinity;
+      let lastMs = 0;
+      const { deleted } = await kv.deleteRange(folder, {
+        timeoutMs: DELETE_TIMEOUT_MS,
+        onProgress(_deleted, _total, timeMs) {
+          firstMs = Math.min(firstMs, timeMs ?? Infinity);
+          lastMs = Math.max(lastMs, timeMs ?? 0);
+        },
+      });
+      if (deleted === 0) return "The folder was empty already.";
+      const period = { at: String(firstMs - 1), until: String(lastMs) };
+      const place = { prefix, view: "deleted", ...period };
+      const link = a({ href: href("history", place) }, "the history");
+      const text = `${counted(deleted, "key")} deleted.`;
+      return p(null, text, " You can bring them back from ", link, ".");
+    },
+  };
+}

@@ -1,0 +1,294 @@
+/**
+ * The query of an index on the page Keys: its form, its records, and deleting them. The URL holds
+ * the fields of the form.
+ *
+ * @module
+ */
+
+import { h, type VNode } from "preact";
+import { useLayoutEffect, useState } from "preact/hooks";
+import { counted } from "../base/encoding/text.ts";
+import type { IndexFilter } from "../client/operations/index_query.ts";
+import { LowLevel } from "../client/low_level.ts";
+import { pathOfField } from "../proto/formats/index_field.ts";
+import { type Action, actionButton, commandLine } from "./action.ts";
+import { node } from "./api.ts";
+import { indexCommand, keyView } from "./display.ts";
+import {
+  type Index,
+  type Order,
+  orderOf,
+  toDefinition,
+  typedValue,
+} from "./index_form.ts";
+import { href, hrefWith, selectionHref } from "./location.ts";
+import {
+  entryRow,
+  PAGE_ROWS,
+  Records,
+  type Sorting,
+  treeLink,
+} from "./records.ts";
+import { textOf, useUrlForm } from "./url_form.ts";
+import {
+  card,
+  isNarrow,
+  labeled,
+  note,
+  type PageProps,
+  tags,
+  useLoad,
+} from "./view.ts";
+
+const {
+  a,
+  button,
+  details,
+  div,
+  form,
+  input,
+  option,
+  p,
+  select,
+  summary,
+  textarea,
+} = tags;
+
+const HINT =
+  `Fill in the boxes from left to right. The boxes after "equals" apply to the first field of the index for which no earlier box has a value. Type 25 for a number, "25" for a text, and 2026-12-25T10:15:00Z for a date. Ordinary words need no quotes. null also finds the records that lack the field.`;
+
+const ORDERS: readonly Order[] = ["ascending", "descending"];
+
+export interface QueryProps extends PageProps {
+  readonly index: Index;
+  /** The columns that any index of these records can sort. */
+  readonly sortable: Sorting;
+}
+
+/** What the user has entered, as the options of `dkv index query`. False is an empty field. */
+interface Words {
+  readonly equals: readonly string[];
+  readonly "any-of": readonly string[];
+  readonly "starts-with": string | false;
+  readonly from: string | false;
+  readonly gt: string | false;
+  readonly to: string | false;
+  readonly lte: string | false;
+}
+
+/** The words of the query that the URL holds. */
+function wordsOf({ index, parameters }: QueryProps): Words {
+  return wordsIn(index, (name) => textOf(parameters, name));
+}
+
+/** `boxText` returns the text in the box with this name. */
+function wordsIn(index: Index, boxText: (name: string) => string): Words {
+  const equals = index.fields.map((_, at) => boxText(`equals${at}`));
+  return {
+    equals: equals.slice(0, equals.findLastIndex(Boolean) + 1),
+    "any-of": boxText("anyOf").split(/\r?\n/).filter(Boolean),
+    "starts-with": boxText("startsWith") || false,
+    from: boxText("from") || false,
+    gt: boxText("gt") || false,
+    to: boxText("to") || false,
+    lte: boxText("lte") || false,
+  };
+}
+
+/** The table and the deletion both use this filter, so that they select the same records. */
+function filterOf(props: QueryProps): IndexFilter {
+  const words = wordsOf(props);
+  const { equals, "any-of": anyOf, "starts-with": startsWith } = words;
+  const { from, gt, to, lte } = words;
+  if (from && gt) throw new Error(`Fill in "at least" or "above", not both.`);
+  if (to && lte) throw new Error(`Fill in "at most" or "below", not both.`);
+  const skipped = props.index.fields.map(pathOfField)[equals.indexOf("")];
+  if (skipped !== undefined) {
+    throw new Error(
+      `Enter a value for ${skipped}, too. The index sorts by ${skipped} first, so a query can't skip that field.`,
+    );
+  }
+  return {
+    equals: equals.map(typedValue),
+    ...anyOf.length > 0 && { anyOf: anyOf.map(typedValue) },
+    ...startsWith && { startsWith },
+    range: {
+      ...from && { start: typedValue(from) },
+      ...gt && { gt: typedValue(gt) },
+      ...to && { end: typedValue(to) },
+      ...lte && { lte: typedValue(lte) },
+    },
+  };
+}
+
+function hasFilter(words: Words): boolean {
+  return Object.values(words).flat().some(Boolean);
+}
+
+/** The number of fields that "equals" and "is one of" select by. */
+function selectingFields(words: Words): number {
+  return words.equals.length + Math.min(1, words["any-of"].length);
+}
+
+/**
+ * The field that sorts the table, which follows the fields of "equals" and "is one of"; undefined
+ * if the keys do. The order in the URL and in the form is the order of that column's values.
+ */
+function sortOf(
+  props: QueryProps,
+): { field: string | undefined; order: Order; reverse: boolean } {
+  const field = props.index.fields[selectingFields(wordsOf(props))];
+  const inIndex = field === undefined ? "ascending" : orderOf(field);
+  const order = ORDERS.find((order) => order === props.parameters["order"]) ??
+    inIndex;
+  return { field, order, reverse: order !== inIndex };
+}
+
+/**
+ * A click on the column that sorts the table reverses the order. Other indexes are offered only if
+ * they have the same records.
+ */
+function querySorting(props: QueryProps): Sorting {
+  const { index, sortable } = props;
+  const words = wordsOf(props);
+  const sorting = new Map(hasFilter(words) || index.where ? [] : sortable);
+  const { field, order } = sortOf(props);
+  if (field === undefined) return sorting;
+  return sorting.set(pathOfField(field), {
+    order,
+    href: hrefWith({
+      order: order === "descending" ? "ascending" : "descending",
+      start: undefined,
+    }),
+  });
+}
+
+export function QueryCard(props: QueryProps): VNode {
+  const { index, database: { name: database }, isStale, parameters } = props;
+  const { start = "", order } = parameters;
+  const words = wordsOf(props);
+  const { reverse } = sortOf(props);
+  const page = useLoad(async (signal) => {
+    const { indexes } = new LowLevel(await node.client(database));
+    const { entries, cursor } = await indexes.page(toDefinition(index), {
+      ...filterOf(props),
+      reverse,
+      cursor: start,
+      limit: PAGE_ROWS,
+      allowStale: isStale,
+      signal,
+    });
+    return { rows: entries.map(entryRow), next: cursor ?? "" };
+  }, [words, reverse, start, isStale]);
+  const { data: count = 0 } = useLoad(async (signal) => {
+    const { indexes } = new LowLevel(await node.client(database));
+    const options = { ...filterOf(props), allowStale: isStale, signal };
+    return indexes.count(toDefinition(index), options);
+  }, [words, isStale]);
+  // After a click on a column, and in a narrow window, the form would only push the records down.
+  const [open] = useState(() =>
+    !isNarrow() && (order === undefined || hasFilter(words))
+  );
+  return card(
+    [
+      treeLink(),
+      index.prefix
+        ? keyView(index.prefix, selectionHref("folder", index.prefix))
+        : "All records",
+      ` by ${index.name}`,
+    ],
+    count > 0 && actionButton("Delete", deleteAction(props, count), ""),
+    details(
+      { class: "filter", open },
+      summary(null, "Filter"),
+      h(QueryForm, props),
+      note(HINT),
+    ),
+    h(Records, {
+      page,
+      start,
+      folder: "",
+      summary: count > 0 ? `The query finds ${counted(count, "record")}.` : "",
+      none: "No record matches.",
+      sorting: querySorting(props),
+    }),
+    commandLine(indexCommand("query", index, { ...words, reverse, database })),
+  );
+}
+
+function QueryForm(props: QueryProps): VNode {
+  const { index, parameters } = props;
+  // The labels name the field to which a box applies, which depends on the boxes before it.
+  const [typed, setTyped] = useState(wordsOf(props));
+  useLayoutEffect(() => setTyped(wordsOf(props)), [parameters]);
+  const onInput = ({ currentTarget }: Event) => {
+    const boxes = new FormData(currentTarget as HTMLFormElement);
+    setTyped(wordsIn(index, (name) => String(boxes.get(name))));
+  };
+  const paths = index.fields.map(pathOfField);
+  const listed = paths[typed.equals.length] ?? "Next field";
+  const ranged = paths[selectingFields(typed)] ?? "Next field";
+  const shared = (name: string) => (
+    { name, defaultValue: textOf(parameters, name), spellcheck: false }
+  );
+  const field = (title: string, control: VNode) =>
+    div({ class: "field" }, labeled(title, control));
+  const lines = { rows: 1, placeholder: "one per line" };
+  const orders = ["", ...ORDERS].map((value) => {
+    const state = {
+      value,
+      defaultSelected: value === (parameters["order"] ?? ""),
+    };
+    return option(state, value || "as in the index");
+  });
+  return form(
+    { class: "bar fields query", onInput, ...useUrlForm(parameters) },
+    paths.map((path, at) =>
+      field(`${path} equals`, input(shared(`equals${at}`)))
+    ),
+    field(`${listed} is one of`, textarea({ ...shared("anyOf"), ...lines })),
+    field(`${ranged} starts with`, input(shared("startsWith"))),
+    field(`${ranged} at least`, input(shared("from"))),
+    field(`${ranged} above`, input(shared("gt"))),
+    field(`${ranged} at most`, input(shared("lte"))),
+    field(`${ranged} below`, input(shared("to"))),
+    labeled("Order", select({ name: "order" }, orders)),
+    button({ class: "primary" }, "Find"),
+  );
+}
+
+/** `count` is the number of records that the user has been shown. */
+function deleteAction(props: QueryProps, count: number): Action {
+  const { index, database: { name: database } } = props;
+  const words = wordsOf(props);
+  const all = !hasFilter(words);
+  const which = all
+    ? `all records in the index ${index.name}`
+    : "the records that the query finds, on all pages,";
+  return {
+    title: "Delete these records",
+    verb: `Delete ${counted(count, "record")}`,
+    about:
+      `This removes ${which} from the database ${database}. The records are deleted in batches. If you close this dialog early, the remaining records stay.`,
+    isDestructive: true,
+    ...all && { confirmation: "all" },
+    command: () => indexCommand("del", index, { ...words, all, database }),
+    async run(_, { signal }) {
+      const { indexes } = new LowLevel(await node.client(database));
+      const definition = toDefinition(index);
+      const options = { ...filterOf(props), signal };
+      const now = await indexes.count(definition, options);
+      if (now > 2 * count) {
+        const found = counted(now, "record");
+        throw new Error(
+          `Nothing was deleted, because the query now finds ${found}, far more than you have confirmed. Close the dialog, and check the query again.`,
+        );
+      }
+      const { deleted } = await indexes.delete(definition, options);
+      const { prefix } = index;
+      const link = a({ href: href("history", { prefix }) }, "the history");
+      const text = `${counted(deleted, "record")} deleted.`;
+      return p(null, text, " You can bring them back from ", link, ".");
+    },
+  };
+}

@@ -1,0 +1,225 @@
+/**
+ * The buttons that change a queue, its schedules or its messages. Each opens a dialog, which shows
+ * the `dkv queue` command that does the same.
+ *
+ * @module
+ */
+
+import type { VNode } from "preact";
+import {
+  type ListedQueue,
+  QueueOverview,
+} from "../client/admin/queue_overview.ts";
+import type {
+  Queue,
+  QueueConfiguration,
+  QueueSettings,
+} from "../client/client.ts";
+import { shownQueue } from "../proto/formats/queue_path.ts";
+import { isDeclaration } from "../proto/formats/tenant.ts";
+import { actionButton, type Answers } from "./action.ts";
+import { node } from "./api.ts";
+import { commandText, lineOf } from "./display.ts";
+import { nameOf, type QueueAddress } from "./queue_text.ts";
+import { capitalized } from "./units.ts";
+
+/** What can be done with a message that no listener holds. */
+export type Verb = "cancel" | "retry" | "drop";
+
+const MIB = 1024 * 1024;
+/** What the dialog proposes as the size of the kept messages, as `dkv queue configure` does. */
+const KEPT_BYTES = 16 * MIB;
+
+/** Without an id, the button changes all messages that `verb` applies to. */
+export function changeButton(verb: Verb, place: QueueAddress, id = ""): VNode {
+  const kind = verb === "cancel" ? "ready, blocked and delayed" : "dead";
+  const target = id ? `the message ${id}` : `all ${kind} messages`;
+  const text = capitalized(verb) + (id ? "" : " all");
+  return actionButton(text, {
+    title: `${text} ${id ? "this message" : `${kind} messages`}`,
+    // The confirming button can't be called "Cancel", because that is the button that closes the
+    // dialog.
+    verb: verb === "cancel" ? "Remove" : capitalized(verb),
+    about: verb === "retry"
+      ? `This puts ${target} back into the queue, to run again from the start.`
+      : `This removes ${target} from the queue. You can't undo that.`,
+    ...verb !== "retry" && { isDestructive: true },
+    command: () => commandFor(place, [verb, ...id ? [id] : []], { all: !id }),
+    async run(_, { signal }) {
+      if (isDeclaration(place.queue) && verb !== "cancel") {
+        const queues = (await queuesIn(place.database)).declaration(
+          place.queue,
+        );
+        return void await queues[`${verb}All`]({ signal });
+      }
+      const queue = await queueAt(place);
+      const count = id
+        ? await queue[verb](id, { signal })
+        : await queue[`${verb}All`]({ signal });
+      if (id && count === 0) {
+        throw new Error(
+          "Nothing was changed, because this message is gone or has another state by now.",
+        );
+      }
+    },
+  });
+}
+
+/** Pauses a queue, or resumes it if it is paused. */
+export function pauseButton(
+  place: QueueAddress,
+  { isPaused }: ListedQueue,
+  style = "quiet",
+): VNode {
+  const verb = isPaused ? "Resume" : "Pause";
+  return actionButton(verb, {
+    title: `${verb} ${nameOf(place.queue)}`,
+    verb,
+    about: isPaused
+      ? "The listeners get messages again."
+      : "The listeners finish the messages that they already have, and get no new messages until you resume the queue. Programs can still add messages.",
+    command: () => commandFor(place, [verb.toLowerCase()]),
+    async run() {
+      const queue = (await queuesIn(place.database)).queueOrDeclaration(
+        place.queue,
+      );
+      await (isPaused ? queue.resume() : queue.pause());
+    },
+  }, style);
+}
+
+export function addButton(place: QueueAddress): VNode {
+  return actionButton("Add a message", {
+    title: "Add a message",
+    verb: "Add",
+    about: "The message gets the default options of the queue.",
+    questions: [{ name: "Value", kind: "lines" }],
+    command: (answer) => commandFor(place, ["add", answer("Value")]),
+    async run(answer) {
+      await (await queueAt(place)).enqueue(answer("Value"));
+    },
+  }, "");
+}
+
+export function rateLimitButton(
+  place: QueueAddress,
+  { rateLimit }: QueueSettings,
+): VNode {
+  const [COUNT, PERIOD] = ["Messages", "Within milliseconds"];
+  const { count = "", perMs = 1000 } = rateLimit ?? {};
+  return actionButton("Rate limit", {
+    title: "Rate limit",
+    verb: "Save",
+    about:
+      "All listeners together start at most this many messages within the given time. Retries count, too. To remove the limit, leave the number of messages empty." +
+      (isDeclaration(place.queue)
+        ? " Each tenant has this limit separately."
+        : ""),
+    questions: [
+      { name: COUNT, kind: "number", value: `${count}`, isOptional: true },
+      { name: PERIOD, kind: "number", value: `${perMs}` },
+    ],
+    command: (answer) =>
+      commandFor(place, ["configure"], {
+        rate: answer(COUNT) ? `${answer(COUNT)}/${answer(PERIOD)}ms` : "off",
+      }),
+    run(answer) {
+      const count = Number(answer(COUNT));
+      const perMs = Number(answer(PERIOD));
+      return configure(place, { rateLimit: count ? { count, perMs } : null });
+    },
+  }, "");
+}
+
+export function keepButton(
+  place: QueueAddress,
+  { keep }: QueueSettings,
+): VNode {
+  const [AGE, SIZE] = ["For seconds", "At most bytes"];
+  const seconds = keep ? `${Math.ceil(keep.ageMs / 1000)}` : "";
+  const isOff = (answer: Answers) => answer(AGE) === "";
+  return actionButton("Keep", {
+    title: "Keep completed messages",
+    verb: "Save",
+    about:
+      "The queue keeps each completed message, with its value and its result, for this many seconds. If these messages exceed the size, the oldest are removed sooner. If you leave the seconds empty, the queue removes the messages that it has kept, and from then on keeps only results, for up to an hour.",
+    questions: [
+      { name: AGE, kind: "number", value: seconds, isOptional: true },
+      { name: SIZE, kind: "number", value: `${keep?.bytes ?? KEPT_BYTES}` },
+    ],
+    command: (answer) =>
+      commandFor(place, ["configure"], {
+        keep: isOff(answer) ? "off" : `${answer(AGE)}s`,
+        "keep-bytes": !isOff(answer) && answer(SIZE),
+      }),
+    run(answer) {
+      const ageMs = 1000 * Number(answer(AGE));
+      const bytes = Number(answer(SIZE));
+      return configure(place, {
+        keep: isOff(answer) ? null : { ageMs, bytes },
+      });
+    },
+  }, "");
+}
+
+/** The buttons beside the schedule `name`. */
+export function scheduleButtons(place: QueueAddress, name: string): VNode[] {
+  const change = async (method: "runSchedule" | "unschedule") => {
+    const queue = await queueAt(place);
+    if (!await queue[method](name)) {
+      throw new Error("This schedule no longer exists.");
+    }
+  };
+  const run = actionButton("Run now", {
+    title: `Run now ${name}`,
+    verb: "Run",
+    about:
+      "This adds the schedule's message to the queue once, right now. The next regular run still takes place.",
+    command: () => commandFor(place, ["run", name]),
+    run: () => change("runSchedule"),
+  });
+  const remove = actionButton("Remove", {
+    title: `Remove the schedule ${name}`,
+    verb: "Remove",
+    about:
+      "The schedule adds no more messages, but the messages that it has already added stay in the queue. If a program still declares the schedule, that program will create it again.",
+    isDestructive: true,
+    command: () => commandFor(place, ["unschedule", name]),
+    run: () => change("unschedule"),
+  });
+  return [run, remove];
+}
+
+export async function queuesIn(database: string): Promise<QueueOverview> {
+  return new QueueOverview(await node.client(database));
+}
+
+export async function queueAt(
+  { database, queue }: QueueAddress,
+): Promise<Queue> {
+  return (await queuesIn(database)).queue(queue);
+}
+
+async function configure(
+  { database, queue }: QueueAddress,
+  settings: QueueConfiguration,
+): Promise<void> {
+  await (await queuesIn(database)).queueOrDeclaration(queue).configure(
+    settings,
+  );
+}
+
+/** Formats `dkv queue ACTION NAME WORDS…` for a queue. */
+function commandFor(
+  { queue, database }: QueueAddress,
+  [action, ...words]: readonly string[],
+  options: Readonly<Record<string, string | boolean>> = {},
+): string {
+  const { prefix, name } = shownQueue(queue);
+  return commandText(`queue ${action}`, [lineOf(name), ...words], {
+    ...options,
+    prefix: !isDeclaration(queue) && lineOf(prefix) || false,
+    "all-tenants": isDeclaration(queue),
+    database,
+  });
+}
