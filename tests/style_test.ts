@@ -84,7 +84,7 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
     "service/server",
     "service/grpc",
   ],
-  "service/console": ["store", "service/server", "base/http2", "client"],
+  "service/console": ["service/server", "console"],
   "service/node": [
     "store",
     "base/tls",
@@ -100,13 +100,33 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
   "node.ts": ["base/tls", "cluster", "cluster/peer", "service/node"],
   "client": ["base/http2"],
   "client/adapters": ["client"],
+  "console": ["client"],
   "cli": ["store", "base/tls", "cluster/backup", "client", "node.ts"],
   "mod.ts": ["client", "node.ts"],
 };
 
 /** Subfolders, lowest first. Each may import only the subfolders before it. */
 const LAYERS: Readonly<Record<string, readonly string[]>> = {
-  store: ["lsm", "key_index", "indexes", "queues", "reads", "operations"],
+  store: [
+    "budgets",
+    "verification",
+    "lsm",
+    "key_index",
+    "versions",
+    "catalogue",
+    "users",
+    "deadlines",
+    "sessions",
+    "indexes",
+    "queues",
+    "reads",
+    "splits",
+    "watches",
+    "deletes",
+    "restore",
+    "transactions",
+    "operations",
+  ],
   client: [
     "calls",
     "transport",

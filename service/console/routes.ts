@@ -1,9 +1,8 @@
 /**
- * Serves the files of the console. All other modules of this folder run in the browser, except for
- * `files.ts`.
+ * Serves the files of the console, the program for browsers in `console/`.
  *
  * ```text
- *   GET /                               index.html
+ *   GET /                       index.html
  *   GET /static/console/app.ts  the module without its types
  * ```
  *
