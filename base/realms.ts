@@ -14,8 +14,8 @@ export function isBuiltIn(value: unknown, name: string): boolean {
 
 /** True for a `Uint8Array`, which includes a `Buffer`. */
 export function isBytes(value: unknown): value is Uint8Array {
-  return value instanceof Uint8Array || ArrayBuffer.isView(value) &&
-      Reflect.get(value, Symbol.toStringTag) === "Uint8Array";
+  return value instanceof Uint8Array || (ArrayBuffer.isView(value) &&
+    Reflect.get(value, Symbol.toStringTag) === "Uint8Array");
 }
 
 /** True for a `Date`, even an invalid date. */
@@ -37,7 +37,7 @@ export function isError(value: unknown): value is Error {
 /** True for an error that consists of other errors, such as the error of `Promise.any`. */
 export function isAggregateError(value: unknown): value is AggregateError {
   return value instanceof AggregateError ||
-    isError(value) && value.name === "AggregateError" && "errors" in value;
+    (isError(value) && value.name === "AggregateError" && "errors" in value);
 }
 
 /** True for a value that `await` would wait for. */

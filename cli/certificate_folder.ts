@@ -157,7 +157,7 @@ export class CertificateFolder {
         ...pki && { [ROOT_NAMES_FILE]: `${rootNames.join("\n")}\n` },
       });
     } else if (
-      this.#has(`${ADMIN}/client.crt`) || pki && existing.text !== certificate
+      this.#has(`${ADMIN}/client.crt`) || (pki && existing.text !== certificate)
     ) {
       throw new CommandError(
         `${this.path} already has certificates. Renew them with: dkv certs renew`,

@@ -193,7 +193,7 @@ export async function readPassword(
   const input = pasted === undefined ? characters() : `${pasted}\n`;
   let line = "";
   for await (const character of input) {
-    if (character === "\n" || isTyped && character === "\r") break;
+    if (character === "\n" || (isTyped && character === "\r")) break;
     // Read up to twice the limit. A password that is too long then stays too long and is refused,
     // instead of being cut to a valid length.
     if (!isTyped && line.length >= 2 * BYTES_MAX) break;

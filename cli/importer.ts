@@ -352,7 +352,7 @@ export class BatchWriter implements AsyncDisposable {
     const name = toLatin1(key);
     const bytes = key.length + value.length;
     const isFull = this.#puts.size >= LIMITS.transactionOperationsSettingMin ||
-      this.#bytes + bytes > BATCH_BYTES && this.#puts.size > 0;
+      (this.#bytes + bytes > BATCH_BYTES && this.#puts.size > 0);
     if (isFull || this.#busy.has(name)) {
       return this.#makeRoom(name).then(() => this.add(record, line));
     }

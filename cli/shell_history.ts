@@ -29,7 +29,7 @@ export class ShellHistory {
   constructor(path: string | undefined, commands: Commands) {
     this.#path = path;
     this.#commands = commands;
-    const saved = path && readIfExists(path)?.text.match(/.+/g) || [];
+    const saved = (path && readIfExists(path)?.text.match(/.+/g)) || [];
     this.lines = saved.filter((line) => this.#mayKeep(line)).reverse();
   }
 

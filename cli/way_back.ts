@@ -71,7 +71,7 @@ export async function deleteWithWayBack<Result>(
   } catch (error) {
     // A batch without a response has no known time. It may be the first of all, or the last.
     const mayHaveDeleted = lastMs > 0 ||
-      error instanceof DkvError && !error.noEffect;
+      (error instanceof DkvError && !error.noEffect);
     if (mayHaveDeleted) noteRevert(Math.min(calledMs, firstMs - 1));
     throw error;
   }

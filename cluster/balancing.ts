@@ -449,6 +449,6 @@ function hostsAfter(
   // expects it to lead, so it goes first.
   const { hosts, reason } = decision;
   const replacesLeader = reason === "leader" ||
-    reason === "balance" && hosts[0] !== before[0];
+    (reason === "balance" && hosts[0] !== before[0]);
   return replacesLeader ? [...hosts.slice(-1), ...hosts.slice(0, -1)] : hosts;
 }

@@ -182,7 +182,7 @@ export function Keys(props: PageProps): ComponentChildren {
     );
   }
   // A typed prefix counts as a folder, unless it only narrows a search.
-  const isFolder = folder !== undefined || search === "" && prefix !== "";
+  const isFolder = folder !== undefined || (search === "" && prefix !== "");
   const list = h(IndexList, shown);
   if (index === undefined && !isFolder) {
     const hint =
@@ -544,7 +544,7 @@ function renameAction(
       commandText("rename", [keyWord(key), answer(name)], { database }),
     async run(answer) {
       const isDenoKv = denoKvParts(key).length > 0;
-      const newKey = isDenoKv && keyOf(answer(name)) ||
+      const newKey = (isDenoKv && keyOf(answer(name))) ||
         utf8BytesOf(answer(name));
       const [from, to] = [fromLatin1(key), fromLatin1(newKey)];
       await writeIf({

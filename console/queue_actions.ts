@@ -218,7 +218,7 @@ function commandFor(
   const { prefix, name } = shownQueue(queue);
   return commandText(`queue ${action}`, [lineOf(name), ...words], {
     ...options,
-    prefix: !isDeclaration(queue) && lineOf(prefix) || false,
+    prefix: (!isDeclaration(queue) && lineOf(prefix)) || false,
     "all-tenants": isDeclaration(queue),
     database,
   });

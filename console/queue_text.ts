@@ -54,7 +54,7 @@ export function stateBadge(status: ListedQueue): ComponentChildren {
 /** A value in one line. The queue of Deno KV has values in V8's format, which are decoded. */
 export function valueText(queue: Bytes, value: Uint8Array): string {
   const isDenoKv = shownQueue(queue).name === DENO_KV_QUEUE;
-  return isDenoKv && v8Text(value) || lineOf(toLatin1(value));
+  return (isDenoKv && v8Text(value)) || lineOf(toLatin1(value));
 }
 
 /** A bar if the progress is a percentage, such as `40` or `40%`; otherwise its text. */

@@ -110,7 +110,7 @@ export function ValueDiff(
     value && formsOf(value, EDITED_BYTES_MAX)
   );
   const name = [...(a ?? b)?.keys() ?? []].find((name) =>
-    !a || !b || b.has(name) && a.get(name) !== b.get(name)
+    !a || !b || (b.has(name) && a.get(name) !== b.get(name))
   );
   if (name === undefined) {
     return empty(

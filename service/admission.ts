@@ -155,7 +155,7 @@ export class Admission implements ReadAdmission {
     const { catalogue, database } = this.#options;
     const { restoreId, isRestoring } = catalogue().database(database) ?? {};
     this.#isVisible = database === DEFAULT ||
-      !isRestoring && restoreId === this.#group.store.restore.completedId;
+      (!isRestoring && restoreId === this.#group.store.restore.completedId);
     return !this.#isVisible;
   }
 

@@ -179,7 +179,7 @@ export class Authentication {
    */
   databaseOf(credentials: Credentials): string | undefined {
     const { token, user } = credentials;
-    if (token === undefined && user === null || !this.isEnabled) return;
+    if ((token === undefined && user === null) || !this.isEnabled) return;
     const caller = this.validCallerOf(credentials);
     if (caller?.type === "user") {
       return this.#options.users().databaseOf(caller.name);

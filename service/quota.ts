@@ -144,8 +144,8 @@ export class QuotaCheck {
     }
     const { keys } = this.#limits;
     return this.#hasReached(100) ||
-      keys > 0 &&
-        this.#options.store().usage.quotaKeys + KEYS_PER_MESSAGE > keys;
+      (keys > 0 &&
+        this.#options.store().usage.quotaKeys + KEYS_PER_MESSAGE > keys);
   }
 
   /** True if the data has nearly reached a quota of bytes, so that readers must give way. */

@@ -122,7 +122,7 @@ export class ReplicaReader {
     // Wait until no command has paused. A full section also waits for the end of a removal of rows
     // that a client has forced, which would take the section's rows away.
     let opened = gate.openBackup();
-    while (opened === null || since === undefined && opened.isRemovalForced) {
+    while (opened === null || (since === undefined && opened.isRemovalForced)) {
       if (hosted.isHalted) throw replicaGone();
       await delay(POLL_MS);
       opened = gate.openBackup();

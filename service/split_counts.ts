@@ -38,7 +38,7 @@ export async function awaitSplitCounts(
   const isAwaited = (
     { groups, cuts = [], splitting, isRestoring }: Database,
   ) => {
-    if (isRestoring || cuts.length === 0 && !splitting) return false;
+    if (isRestoring || (cuts.length === 0 && !splitting)) return false;
     const width = groups.reduce(
       (sum, id) => sum + (contentsOf(id).countedWidth ?? INITIAL_WIDTH),
       0,

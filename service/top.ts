@@ -136,7 +136,7 @@ export class RequestSampler {
         this.#requests++;
         const isDue = --this.#countdown === 0;
         const isTimed = isDue ||
-          operation !== "get" && findIn(footprint, ifLarge) !== null;
+          (operation !== "get" && findIn(footprint, ifLarge) !== null);
         if (!isTimed) return null;
         if (isDue) this.#count(database, footprint, requester);
         return this.#time({ database, operation }, footprint);
@@ -353,7 +353,7 @@ function ifLarge(access: Access): true | null {
     return access.valueBytes >= LARGE_VALUE_BYTES || null;
   }
   const range = rangeOfAccess(access);
-  return range !== null && !isOneKey(range) || null;
+  return (range !== null && !isOneKey(range)) || null;
 }
 
 function rangeUsedBy(access: Access): Range | null {
@@ -373,6 +373,6 @@ function bounded(range: Range): Range {
   const isLong = end !== null && end.length > KEY_BYTES_MAX;
   return {
     start: cut(start),
-    end: end && (isLong ? prefixEnd(cut(end)) : cut(end)) || null,
+    end: (end && (isLong ? prefixEnd(cut(end)) : cut(end))) || null,
   };
 }

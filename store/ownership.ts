@@ -278,7 +278,7 @@ export class Ownership {
       throw errorOfResult(WAS_SPLIT);
     }
     const hasForeignKeys = shard.trimCursor !== null ||
-      revision > 0 && revision < shard.trimmedRevision;
+      (revision > 0 && revision < shard.trimmedRevision);
     if (hasForeignKeys) return checkRead(access, shard.range);
     const refusal = findIn(access, this.#checkReadOwned);
     if (refusal !== null) throw errorOfResult(refusal);

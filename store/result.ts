@@ -104,7 +104,7 @@ export function withDeferred(
 /** True if a result, or a result nested in it, has a deferred read that is still to be run. */
 export function hasDeferred(result: OperationResult): boolean {
   return result.deferred !== undefined ||
-    result.type === "transact" && result.results.some(hasDeferred);
+    (result.type === "transact" && result.results.some(hasDeferred));
 }
 
 export function errorResult(code: ErrorCode, message: string): ErrorResult {

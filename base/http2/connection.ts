@@ -349,7 +349,7 @@ export class Http2Connection<Owner> {
     stream.receiveWindow -= payload.length;
     if (stream.expectedBytes >= 0) {
       stream.expectedBytes -= data.length;
-      if (stream.expectedBytes < 0 || isEnd && stream.expectedBytes > 0) {
+      if (stream.expectedBytes < 0 || (isEnd && stream.expectedBytes > 0)) {
         return this.#abort(stream, frame.PROTOCOL_ERROR);
       }
     }
@@ -370,7 +370,9 @@ export class Http2Connection<Owner> {
     const isFirst = !stream.hasHeaders;
     const contentLength = this.#check(headers, isFirst);
     const isOutOfPlace = !isFirst && !isEnd;
-    if (contentLength === null || isOutOfPlace || isEnd && contentLength > 0) {
+    if (
+      contentLength === null || isOutOfPlace || (isEnd && contentLength > 0)
+    ) {
       return this.#abort(stream, frame.PROTOCOL_ERROR);
     }
     // An interim response (1xx) is skipped: the final response follows on the same stream.
@@ -457,7 +459,7 @@ export class Http2Connection<Owner> {
   #onSettings({ flags, streamId, payload }: Frame): void {
     if (streamId !== 0) protocolError("SETTINGS on a stream");
     const isAck = (flags & frame.ACK) !== 0;
-    if (payload.length % 6 !== 0 || isAck && payload.length > 0) {
+    if (payload.length % 6 !== 0 || (isAck && payload.length > 0)) {
       sizeError("SETTINGS");
     }
     this.#hasSettings = true;

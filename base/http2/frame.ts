@@ -247,7 +247,7 @@ export class FrameReader {
     const isContinuation = type === CONTINUATION;
     if (
       isContinuation !== (block !== null) ||
-      block !== null && block.streamId !== streamId
+      (block !== null && block.streamId !== streamId)
     ) protocolError("a header block is interrupted");
     if (type !== HEADERS && !isContinuation) return received;
     const payload = isContinuation ? received.payload : fragmentOf(received);

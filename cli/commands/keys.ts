@@ -280,7 +280,7 @@ async function suggestPrefix(client: Client, key: Key): Promise<void> {
   });
   if (page === undefined) return;
   const [first] = page.entries;
-  if (first?.key === key || first === undefined && !key.endsWith("/")) return;
+  if (first?.key === key || (first === undefined && !key.endsWith("/"))) return;
   note(
     `dkv: There is no key ${key}. For all keys that start with it, use --prefix ${key}`,
   );

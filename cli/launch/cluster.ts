@@ -211,7 +211,7 @@ function createAnnouncer(
   const web = config.nodes.find(({ http }) => http !== null);
   const addresses = config.nodes.map(({ address }) => address).join(",");
   const isDefault = addresses.startsWith(DEFAULT_ENDPOINTS) ||
-    isForDevelopment(config) && DEFAULT_ENDPOINTS.startsWith(`${addresses},`);
+    (isForDevelopment(config) && DEFAULT_ENDPOINTS.startsWith(`${addresses},`));
   const endpoints = isDefault ? "" : ` --endpoints ${addresses}`;
   const listening = new Set<string>();
   let isFirstLeader = true;
@@ -265,7 +265,7 @@ function exitNotice(
   if (nodes.length === 1) return `${exited.id} exited${reason}. ${restart}`;
   const running =
     nodes.filter((node) =>
-      node.exit === null || node !== exited && isRestarted(node)
+      node.exit === null || (node !== exited && isRestarted(node))
     ).length;
   const majority = Math.floor(nodes.length / 2) + 1;
   // With more than three nodes, not all of them may vote.

@@ -184,7 +184,7 @@ function indexesOf(
     const { unique, index, references } = attributes;
     const isSearched = index || references || field === "expiresAt";
     const isCovered = wanted.some(({ fields }) => fields[0] === field);
-    if (unique || isSearched && !isCovered) {
+    if (unique || (isSearched && !isCovered)) {
       wanted.push({ fields: [field], unique });
     }
   }

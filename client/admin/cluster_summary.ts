@@ -268,7 +268,7 @@ function conditionOf(
   const row = rows.find((row) => row.address === address);
   // A stalled node keeps its connections, and even a leader needs a moment to notice that it
   // doesn't respond. So a claim to be connected to a stalled node is ignored.
-  const isRunning = connected && !row?.isStalled || own !== undefined;
+  const isRunning = (connected && !row?.isStalled) || own !== undefined;
   const isStarted = !memberId.endsWith("/invited");
   // The best informed node may run an older release, or may never have heard from this member.
   const zone = rows.flatMap(({ status }) => status?.members ?? [])

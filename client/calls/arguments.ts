@@ -199,7 +199,7 @@ export function checkArgument(
   }
   // A password must not reach a log, even if it has ended up in the wrong argument.
   const isSecret = name === "password" ||
-    typeof value === "string" && kind === "object";
+    (typeof value === "string" && kind === "object");
   const shown = isSecret ? `of the type ${typeof value}` : describe(value);
   const text = `${name} must be ${expected}, not ${shown}`;
   throw new TypeError(advice === undefined ? text : `${text}. ${advice}`);

@@ -96,7 +96,7 @@ export function checkTarget(
   { optional = false } = {},
 ): void {
   const given = checkPresent(target, TARGET);
-  if (given > 1 || given === 0 && !optional) {
+  if (given > 1 || (given === 0 && !optional)) {
     throw new TypeError("Expected one of key, prefix and range");
   }
   const { range }: { range?: KeyRange } = target;

@@ -78,7 +78,7 @@ function hasEqualFields(
     if (field === undefined) continue;
     // Without the check for an own field, `__proto__` would be equal to an empty object.
     const isSame = Object.is(old[name], field) ||
-      Object.hasOwn(old, name) && isEqual(old[name], field, depth);
+      (Object.hasOwn(old, name) && isEqual(old[name], field, depth));
     if (!isSame) return false;
     unmatched--;
   }

@@ -97,7 +97,7 @@ function* partsOf(root: unknown, output?: unknown): Generator<Part> {
   const pending = [{ parent: root, output, isInArray: false }];
   for (const { parent, output, isInArray: isNested } of pending) {
     const isArray = Array.isArray(parent);
-    if (!isArray && !isPlainObject(parent) || seen.has(parent)) continue;
+    if ((!isArray && !isPlainObject(parent)) || seen.has(parent)) continue;
     seen.add(parent);
     const isInArray = isNested || isArray;
     const members = isArray ? parent.entries() : Object.entries(parent);

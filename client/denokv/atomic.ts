@@ -221,7 +221,7 @@ export class AtomicOperation {
 }
 
 function toTtlMs(expireIn: number | undefined): number | undefined {
-  if (expireIn === undefined || Number.isInteger(expireIn) && expireIn >= 0) {
+  if (expireIn === undefined || (Number.isInteger(expireIn) && expireIn >= 0)) {
     return expireIn && toInteger(expireIn);
   }
   throw new TypeError(

@@ -110,7 +110,7 @@ export async function openKv(
     concurrency = CONCURRENCY,
     ...others
   } = options;
-  if (others.shards || others.lazy && name === undefined) {
+  if (others.shards || (others.lazy && name === undefined)) {
     throw new TypeError(
       "openKv takes no shards, and with lazy it needs a name",
     );

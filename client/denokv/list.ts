@@ -151,8 +151,8 @@ function boundsOf(selector: KvListSelector): Bounds {
   }
   for (const [name, key] of [["Start", start], ["End", end]] as const) {
     const isInside = key === undefined ||
-      key.length > prefix.length &&
-        prefix.every((byte, at) => key[at] === byte);
+      (key.length > prefix.length &&
+        prefix.every((byte, at) => key[at] === byte));
     if (!isInside) {
       throw new TypeError(
         `${name} key is not in the keyspace defined by prefix`,

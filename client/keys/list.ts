@@ -133,7 +133,7 @@ export async function* list(
       const { pages, isCutOff } = fetched;
       const lastPage = decodePage(pages.at(-1)!);
       ({ revision, hiddenUntilMs } = lastPage);
-      const more = isCutOff || lastPage.more && limit < left;
+      const more = isCutOff || (lastPage.more && limit < left);
       if (more) {
         hold ??= new HistoryHold(endpoints, { ...work, range, revision });
       } else hold?.release();

@@ -280,7 +280,7 @@ export class Requests {
       };
     }
     const mustWait = options.complete ||
-      !this.hasTurn && turns.isTaken(options.targets);
+      (!this.hasTurn && turns.isTaken(options.targets));
     if (!mustWait) {
       const marked = this.hasTurn ? { ...options, hasTurn: true } : options;
       return shards.at(options.shardHash).pipeline.submit(request, marked);
@@ -674,7 +674,7 @@ function homeOf(shards: Shards, prefix: Prefix): Key | null {
 function checkInTenant(target: FullTarget, tenantPrefix: string): void {
   const path = pathOf(nameOf(isKey(target) ? target : target.start));
   const endsInTenant = isKey(target) ||
-    target.end.length > 0 && nameOf(target.end) <= prefixEnd(tenantPrefix)!;
+    (target.end.length > 0 && nameOf(target.end) <= prefixEnd(tenantPrefix)!);
   if (path.startsWith(tenantPrefix) && endsInTenant) return;
   const tenant = JSON.stringify(textOfKey(tenantPrefix.slice(0, -1)));
   throw new DkvError(

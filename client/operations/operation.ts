@@ -551,7 +551,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
       type: "modify",
       key: prefix.key(modify.key),
       function: modify.function,
-      encoding: isArithmetic(modify) && modify.encoding || "decimal",
+      encoding: (isArithmetic(modify) && modify.encoding) || "decimal",
       operand: isArithmetic(modify)
         ? encodeNumber(modify)
         : modify.function === "keep"

@@ -51,7 +51,9 @@ export async function awaitResult(
   let reported: Uint8Array | undefined;
   const onChange = (message: api.QueueMessage) => {
     const { progress } = message;
-    if (!progress || reported && compareBytes(progress, reported) === 0) return;
+    if (!progress || (reported && compareBytes(progress, reported) === 0)) {
+      return;
+    }
     reported = progress;
     try {
       onProgress?.(new QueueMessage(message));

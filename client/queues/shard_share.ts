@@ -65,7 +65,7 @@ export class ShardShare implements Share {
   /** True if {@linkcode tick} has something to count. */
   get isWaiting(): boolean {
     return this.#requestTicks !== null || this.#awaitsJob ||
-      this.#session.hasWaiting && this.#session.oldestFinish !== undefined;
+      (this.#session.hasWaiting && this.#session.oldestFinish !== undefined);
   }
 
   get #awaitsJob(): boolean {

@@ -134,7 +134,9 @@ export class SharedPool extends HandlerPool {
    */
   #nextLine(nowMs: number): HeldJob[] | undefined {
     const retries = this.#firstLine("retries", nowMs);
-    if (retries && !this.#hasRetried || this.totals.running >= this.#credits) {
+    if (
+      (retries && !this.#hasRetried) || this.totals.running >= this.#credits
+    ) {
       return retries;
     }
     const waiting = this.#firstLine("waiting", nowMs);

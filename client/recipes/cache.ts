@@ -231,9 +231,9 @@ export class Cache implements Disposable {
     try {
       const entry = await read.join(caller);
       const isOutdated = entry === undefined ||
-        read.startMs <= caller.startMs &&
+        (read.startMs <= caller.startMs &&
           (revisionOf(entry) < changedAt ||
-            this.#feeds.isExpired(entry, caller.startMs + skippedMs()));
+            this.#feeds.isExpired(entry, caller.startMs + skippedMs())));
       if (!isOutdated) return entry;
     } finally {
       joiners.callers.delete(caller);

@@ -217,13 +217,13 @@ export class Mirror implements Disposable {
 
   #lose(feed: Feed, error: unknown, { timeoutMs }: MirrorOptions): void {
     const opensAgain = hasCode(error, "REVISION_COMPACTED") ||
-      timeoutMs !== undefined && isOutage(error);
+      (timeoutMs !== undefined && isOutage(error));
     if (!opensAgain) this.#feeds.confirmed.reject(error);
     if (this.#feeds.closing.signal.aborted) return;
     const isPassing = !(error instanceof DkvError) || isOutage(error) ||
       ["REVISION_COMPACTED", "CANCELLED"].includes(error.code) ||
-      error.code === "QUOTA_EXCEEDED" &&
-        !(error instanceof MirrorTooLargeError);
+      (error.code === "QUOTA_EXCEEDED" &&
+        !(error instanceof MirrorTooLargeError));
     if (isPassing) return;
     this.#refusals.set(feed, error);
     this.#forget(feed);

@@ -228,7 +228,7 @@ export class Pipeline {
     operation: Request,
     options: SubmitOptions<unknown, unknown>,
   ): Promise<unknown> {
-    return this.#isClosed || this.#connections.isClosing && !options.hasTurn
+    return this.#isClosed || (this.#connections.isClosing && !options.hasTurn)
       ? Promise.reject(closedError())
       : this.#lifecycle.begin(operation, options);
   }
@@ -392,9 +392,9 @@ export class Pipeline {
       const count = this.#inFlight + batch.length;
       const isFull = count >= IN_FLIGHT_MAX ||
         !this.#window.hasRoomFor(pending.fixedMs) ||
-        !hasWrite && batch.length >= MESSAGE_READS_MAX ||
-        bytes > 0 && bytes + length > MESSAGE_BYTES ||
-        count > 0 && this.#connections.inFlightBytes > IN_FLIGHT_BYTES_MAX;
+        (!hasWrite && batch.length >= MESSAGE_READS_MAX) ||
+        (bytes > 0 && bytes + length > MESSAGE_BYTES) ||
+        (count > 0 && this.#connections.inFlightBytes > IN_FLIGHT_BYTES_MAX);
       if (isFull) break;
       queue.shift();
       batch.push(pending);
@@ -736,7 +736,7 @@ export class Pipeline {
     const again: PendingOperation[] = [];
     for (const pending of lost) {
       this.#endAttempt(pending);
-      if (isFinal || isRejected && pending.message === oldest) {
+      if (isFinal || (isRejected && pending.message === oldest)) {
         this.#onError(pending, { error, stream });
         continue;
       }

@@ -47,7 +47,7 @@ function isGranted(permission: Deno.PermissionDescriptor): boolean {
 
 /** Reads an environment variable. Undefined if it is empty, or if the program may not read it. */
 export function variable(name: string): string | undefined {
-  return isGranted({ name: "env", variable: name }) && process.env[name] ||
+  return (isGranted({ name: "env", variable: name }) && process.env[name]) ||
     undefined;
 }
 

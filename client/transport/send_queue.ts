@@ -146,7 +146,7 @@ export class SendQueue {
   compact(): void {
     const { length } = this.#line;
     const isWorthwhile = this.#head === length ||
-      this.#head > COMPACTION_MIN && this.#head > length / 2;
+      (this.#head > COMPACTION_MIN && this.#head > length / 2);
     if (!isWorthwhile) return;
     this.#line = this.#line.slice(this.#head);
     this.#head = 0;

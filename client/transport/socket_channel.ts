@@ -409,7 +409,7 @@ function connectionError(
 ): DkvError {
   const { name, code, syscall, message } = cause;
   const isPermission = name === "NotCapable" || code === "ERR_ACCESS_DENIED" ||
-    code === "EPERM" && syscall === "getaddrinfo";
+    (code === "EPERM" && syscall === "getaddrinfo");
   if (isPermission) return noPermission(address, cause);
   if (/wrong version number/i.test(message)) {
     return cannotReach(address, "the node doesn't use TLS", {

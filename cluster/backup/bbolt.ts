@@ -139,7 +139,7 @@ class Pages {
   *entries(page: Buffer, depth = 0): Generator<BoltEntry> {
     const header = this.slice(page, 0, UNIT_BYTES);
     const flags = header.readUInt16LE(8);
-    if (flags !== BRANCH && flags !== LEAF || depth > DEPTH_MAX) {
+    if ((flags !== BRANCH && flags !== LEAF) || depth > DEPTH_MAX) {
       this.#fail(`page ${header.readBigUInt64LE()} is not part of a tree`);
     }
     const { length: end } = this.slice(

@@ -148,10 +148,10 @@ function* versionsOf(path: string): Generator<BackupVersion> {
     const { modRevision, ...record } = etcd.readKeyValue(
       readerOf(path, value).strict(),
     );
-    const isValid = type === "delete" || modRevision === revision &&
-        [record.createRevision, record.version].every((n) =>
-          n >= 1 && n <= revision
-        );
+    const isValid = type === "delete" || (modRevision === revision &&
+      [record.createRevision, record.version].every((n) =>
+        n >= 1 && n <= revision
+      ));
     if (!isValid || record.key === "") {
       throw damagedBackup(path, `a record of revision ${revision} is invalid`);
     }

@@ -141,7 +141,7 @@ class Rebuild {
     if (restore?.isLoading) return restore.entryCursor !== undefined;
     const isTrimming = (shard?.trimCursor ?? null) !== null;
     return this.#index.count(ALL_DISCARDED) > 0 ||
-      isTrimming && this.#index.count(definitionsRange("")) > 0;
+      (isTrimming && this.#index.count(definitionsRange("")) > 0);
   }
 
   #deriveEntries(): void {

@@ -99,7 +99,7 @@ export function* findMoment(
   );
   const isCertain = (reading: Reading) =>
     period.isAsStamped ||
-    Math.abs(reading.aheadMs) <= CLOCK_ERROR_MS_MAX && !isDoubted(reading);
+    (Math.abs(reading.aheadMs) <= CLOCK_ERROR_MS_MAX && !isDoubted(reading));
   // If the time appears only in eras that can be trusted, these readings decide. Otherwise, the
   // readings of all eras must agree.
   const heard = shown.length > 0 && shown.every(isCertain) ? shown : readings;

@@ -28,6 +28,6 @@ export function placesReplicas(entry: LogEntry): boolean {
   const commands = toAppliedEntry(entry).batch?.commands ?? [];
   return commands.some(({ request }) =>
     request.type === "changeCatalogue" ||
-    request.type === "restore" && request.step.type === "begin"
+    (request.type === "restore" && request.step.type === "begin")
   );
 }

@@ -272,7 +272,7 @@ export class MessageTable {
     for (const [at, head] of heads.entries()) {
       bytes += headBytes(head) + head.orderingKey.length + head.bodyBytes +
         head.noteBytes;
-      if (head.number > range.last || at > 0 && bytes > range.bytesMax) {
+      if (head.number > range.last || (at > 0 && bytes > range.bytesMax)) {
         const last = Math.min(range.last, head.number - 1);
         return { heads: heads.slice(0, at), last };
       }

@@ -215,7 +215,7 @@ export class TimelineTable {
       (this.#bytesWhenFull ?? Infinity) + FULL_GROWTH_BYTES_MAX,
     );
     const isNeeded = (block: TimelineBlock) =>
-      block.revision >= revision && block.timeMs >= timeMs ||
+      (block.revision >= revision && block.timeMs >= timeMs) ||
       block.revision > keptAfterRevision;
     let lastIndex = 0;
     for (let count = 0; count < PRUNE_BLOCKS_MAX; count++) {

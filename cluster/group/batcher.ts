@@ -254,6 +254,6 @@ export class Batcher {
     const { leadership } = this.#options;
     if (!leadership.lacksSpace) return false;
     const need = spaceNeedOf(footprint);
-    return need === "free" || need === "reserved" && leadership.lacksReserve;
+    return need === "free" || (need === "reserved" && leadership.lacksReserve);
   }
 }

@@ -302,7 +302,7 @@ export class RowRemoval {
     const isWorthwhile = this.shortage !== null ||
       rows >= this.#rowsMin(state, metrics) ||
       this.timeMs - this.#removedMs >= waitMs;
-    this.#isRunning = hasBegun || rows > 0 && isWorthwhile || this.#isForced;
+    this.#isRunning = hasBegun || (rows > 0 && isWorthwhile) || this.#isForced;
     return this.#isRunning;
   }
 

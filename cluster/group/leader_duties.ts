@@ -107,7 +107,7 @@ export class LeaderDuties {
       revision: startRevision,
       compactRevision: store().compactRevision,
     });
-    return clock.hasExpired() || hasOldHistory && this.#isLogTimeDue ||
+    return clock.hasExpired() || (hasOldHistory && this.#isLogTimeDue) ||
       this.#hasStaleSessions || planner.isReviewing ||
       series.some((steps) => steps.isDue);
   }
@@ -193,7 +193,7 @@ export class LeaderDuties {
     const store = this.#options.store();
     return logClock.isEntryDue(store.timers.dueLogMs) ||
       this.#hasStaleSessions ||
-      logClock.isEntryDueForHistory(historyMs) && hasHistory(store);
+      (logClock.isEntryDueForHistory(historyMs) && hasHistory(store));
   }
 
   /**

@@ -73,7 +73,7 @@ export class LogClock {
     if (deadlineMs === Infinity) return false;
     /** How long ago the newest entry was written. */
     const idleMs = this.#timeMs - this.#writtenMs;
-    return deadlineMs <= this.#timeMs && idleMs > 0 ||
+    return (deadlineMs <= this.#timeMs && idleMs > 0) ||
       idleMs >= ENTRY_INTERVAL_MS;
   }
 

@@ -137,7 +137,7 @@ export class Quiescence {
   /** Call for each message from another replica. */
   received(message: Message): void {
     const isRoutine = ROUTINE.has(message.type) ||
-      message.type === "append" && message.entries.length === 0;
+      (message.type === "append" && message.entries.length === 0);
     if (isRoutine) this.#end();
     else this.disturb();
   }

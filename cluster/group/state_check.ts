@@ -213,7 +213,7 @@ export class StateCheck {
     }
     const leaderHash = hashes.get(core.leader ?? member) ?? own.hash;
     const isDiverged = verdict === "minority" ||
-      verdict === "undecided" && leaderHash !== own.hash;
+      (verdict === "undecided" && leaderHash !== own.hash);
     if (verdict === this.#verdict && isDiverged === this.#isDiverged) return;
     this.#verdict = verdict;
     this.#isDiverged = isDiverged;

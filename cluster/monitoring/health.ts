@@ -176,7 +176,7 @@ export class NodeHealth {
       cutOff: this.#readAgeMs > this.#readValidMs
         ? this.conflict ?? cutOffReason(this.#contact)
         : null,
-      isJoining: !this.#isComplete && this.#awaitsVote || !this.#isMember,
+      isJoining: (!this.#isComplete && this.#awaitsVote) || !this.#isMember,
       isStalled: this.#nowMs - this.#progressMs > this.#readValidMs,
       awaited: this.#awaited,
       databaseWarning: this.#warning,

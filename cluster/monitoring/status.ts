@@ -152,7 +152,7 @@ export function memberStatus(
       progress: follower?.state ?? "",
       // A paused process keeps its connections, but the leader soon misses its responses.
       connected: memberId === member ||
-        isConnected(nodeId) && follower?.isActive !== false,
+        (isConnected(nodeId) && follower?.isActive !== false),
     };
   });
 }

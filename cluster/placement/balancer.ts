@@ -442,7 +442,7 @@ function failedMove(
     const node = nodes.get(host);
     // A node that is down may return soon, but a full disk may stay full.
     return node === undefined || node.mustLeave ||
-      node.isUp && !node.isAvailable;
+      (node.isUp && !node.isAvailable);
   });
   return from === undefined ? null : { reason: "lost", from };
 }

@@ -142,7 +142,8 @@ export class PlannedCluster {
         ...{ host, machine, zone, isUp, canStore },
         nodeId: nodeOfMember(host),
         isAvailable: canStore && !isDraining,
-        mustLeave: isDraining || !isUp && timeMs - downSinceMs > replaceAfterMs,
+        mustLeave: isDraining ||
+          (!isUp && timeMs - downSinceMs > replaceAfterMs),
         amounts: [0, 0, 0, 0],
         groups: [],
         incoming: 0,

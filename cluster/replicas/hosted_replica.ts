@@ -372,7 +372,7 @@ export class HostedReplica {
   get isDeleting(): boolean {
     const { expiry, indexWork, ownership: { shard } } = this.group.store;
     return expiry.isBehind || indexWork.hasDiscarded ||
-      shard !== null && shard.trimCursor !== null;
+      (shard !== null && shard.trimCursor !== null);
   }
 
   get merges(): Store["merges"] {
@@ -455,8 +455,8 @@ export class HostedReplica {
       disk: this.disk,
       isDiskFull: () => links.outputs.diskRoom().is("full"),
       isDamaged: () =>
-        this.isDamaged || this.hasFailedCheck &&
-          !links.keyChecks().isBestSource(this.group.id, nodeId),
+        this.isDamaged || (this.hasFailedCheck &&
+          !links.keyChecks().isBestSource(this.group.id, nodeId)),
       files: this.#snapshotFiles,
       slot: links.snapshotSlots.getOrInsert(nodeId, new Budget(1)),
       randomId: () => links.environment.randomHex(8),

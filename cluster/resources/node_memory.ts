@@ -161,7 +161,7 @@ export class NodeMemory {
     if (rss < collectBytes) return;
     const grownBytes = heapBytes - collected.bytes;
     const isDue = grownBytes >= PROCESS_PARTS.garbage * process.bytesMax ||
-      ++collected.ticks >= RECOVERY_TICKS && this.refusal !== null;
+      (++collected.ticks >= RECOVERY_TICKS && this.refusal !== null);
     if (isDue) this.#collectGarbage(process);
   }
 

@@ -119,7 +119,7 @@ export class Standby {
   get isLost(): boolean {
     const { isHalted, group, disk } = this.#options.parent;
     return isHalted || group.store !== this.#source ||
-      this.#store !== null && disk.firstIndex > this.#index + 1;
+      (this.#store !== null && disk.firstIndex > this.#index + 1);
   }
 
   /** True if the last entry that the standby has applied is the split entry. */

@@ -50,7 +50,7 @@ export function encodeStoredValue({ encoding, data }: DenoKvValue): Uint8Array {
 export function decodeStoredValue(stored: Uint8Array): DenoKvValue {
   const encoding = encodingOf(stored[0] ?? 0);
   const isForeign = encoding === null ||
-    encoding === "u64" && stored.length !== 1 + U64_BYTES;
+    (encoding === "u64" && stored.length !== 1 + U64_BYTES);
   return isForeign
     ? { encoding: "bytes", data: stored }
     : { encoding, data: stored.subarray(1) };

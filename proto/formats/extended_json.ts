@@ -86,8 +86,8 @@ export function isPlainObject(
   const prototype = Object.getPrototypeOf(value);
   return prototype === Object.prototype || prototype === null ||
     // Test runners such as Jest run a program with an `Object.prototype` of its own.
-    Object.getPrototypeOf(prototype) === null &&
-      prototype.constructor?.name === "Object";
+    (Object.getPrototypeOf(prototype) === null &&
+      prototype.constructor?.name === "Object");
 }
 
 /**

@@ -329,7 +329,7 @@ function alternativesOf({ anyOf }: Filter): (readonly string[])[] {
     );
   }
   const isUneven = all.some(({ length }) => length !== all[0]!.length);
-  if (isUneven || anyOf !== undefined && all[0]?.length === 0) {
+  if (isUneven || (anyOf !== undefined && all[0]?.length === 0)) {
     throw invalid(
       "All alternatives of a query need the same number of values, at least one",
     );

@@ -117,7 +117,7 @@ function int32Of(content: unknown): number | undefined {
 
 function doubleOf(content: unknown): number | undefined {
   const isDouble = matches(content, /^(-?Infinity|NaN)$/) ||
-    matches(content, DECIMAL) && Number.isFinite(Number(content));
+    (matches(content, DECIMAL) && Number.isFinite(Number(content)));
   return isDouble ? Number(content) : undefined;
 }
 

@@ -154,7 +154,7 @@ export class RecordFields {
   ): string | null | undefined {
     const { value, depth } = this.#follow(path);
     const isScalar = !isContainer(value) ||
-      depth === path.length && typeof value.$date === "string";
+      (depth === path.length && typeof value.$date === "string");
     return isScalar ? this.#encode(value, collation) : undefined;
   }
 

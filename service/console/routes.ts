@@ -47,7 +47,7 @@ const HEADERS = Object.entries({
 export function consoleFiles(): Route {
   return (request) => {
     const { method, path } = request;
-    if (method !== "GET" || path !== "/" && !path.startsWith("/static/")) {
+    if (method !== "GET" || (path !== "/" && !path.startsWith("/static/"))) {
       return null;
     }
     const browser = browserOf(request);

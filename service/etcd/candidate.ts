@@ -138,7 +138,9 @@ export class Candidate {
     if (!isNew && signal.aborted) throw new EtcdError("watchCanceled");
     const keepsValue = value === null ||
       compareBytes(entry!.value, value) === 0;
-    if (isNew || keepsValue && held.get(client.service)?.has(createRevision)) {
+    if (
+      isNew || (keepsValue && held.get(client.service)?.has(createRevision))
+    ) {
       this.#claim = { createRevision, modRevision, isCreator: isNew };
       return place;
     }

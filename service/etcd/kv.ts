@@ -98,7 +98,7 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
     if (revision <= 0) await admin.administer("compact the history", options);
     // etcd accepts revision 0 as long as nothing has been compacted.
     const { compactRevision } = service.status;
-    if (revision < 0 || revision === 0 && compactRevision > 0) {
+    if (revision < 0 || (revision === 0 && compactRevision > 0)) {
       throw new EtcdError("REVISION_COMPACTED");
     }
     if (revision === 0) await service.admit({ type: "look" }, options);

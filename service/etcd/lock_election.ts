@@ -183,7 +183,7 @@ async function followReplica(
   { caller, reader, signal }: StreamCall,
 ): Promise<boolean> {
   const mustMove = hasCode(error, "SHUTTING_DOWN") ||
-    isTransient(error) && service.detours.length > 0;
+    (isTransient(error) && service.detours.length > 0);
   if (!mustMove || signal.aborted || stopping.aborted) return false;
   const login = admin.authentication.credentialsOf(caller);
   if (!proxy.takeOver(reader, login)) return false;

@@ -141,7 +141,7 @@ export class WatchWriter {
     large.bytes -= lengthOf(pieces);
     // The second pass can differ from the first: a compaction in between removes the previous
     // entries from the events. The announced size is then wrong, so the stream must end.
-    const hasChanged = large.bytes < 0 || !hasMore && large.bytes > 0;
+    const hasChanged = large.bytes < 0 || (!hasMore && large.bytes > 0);
     if (hasChanged || messageBytes > GRPC_MESSAGE_BYTES_MAX) {
       this.#fail(hasChanged ? interrupted() : tooLarge(messageBytes));
       return false;

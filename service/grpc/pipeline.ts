@@ -357,7 +357,10 @@ class PipelineStream {
       outcome,
       write,
     );
-    const result = expectResult(isRead && outcome.results[0] || visible, type);
+    const result = expectResult(
+      (isRead && outcome.results[0]) || visible,
+      type,
+    );
     if (result instanceof Error) return this.#fail(write, result);
     const bytes = OPERATION_OVERHEAD_BYTES + resultBytes(result);
     const response = result.type === "atomicWrite"

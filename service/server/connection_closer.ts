@@ -71,7 +71,7 @@ export class ConnectionCloser {
   /** True if the connection has no open calls and no unsent bytes. */
   get #isIdle(): boolean {
     const http = this.#http;
-    return http === null || http.streams === 0 && http.queuedBytes === 0;
+    return http === null || (http.streams === 0 && http.queuedBytes === 0);
   }
 
   /** Call as soon as the protocol of the connection is known. */

@@ -77,7 +77,7 @@ export class ConnectionTimeouts {
         this.#partialTicks > PARTIAL_TICKS_MAX);
     return isLate ||
       this.#blockedTicks > state.blockedTicksMax ||
-      !state.hasProtocol && this.#ageTicks > HANDSHAKE_TICKS_MAX ||
-      state.isUnusedSpare && this.#ageTicks > SPARE_TICKS_MAX;
+      (!state.hasProtocol && this.#ageTicks > HANDSHAKE_TICKS_MAX) ||
+      (state.isUnusedSpare && this.#ageTicks > SPARE_TICKS_MAX);
   }
 }

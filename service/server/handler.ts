@@ -624,7 +624,7 @@ export function toError(
   { onFatalError, log }: Pick<GrpcOptions, "onFatalError" | "log">,
 ): DkvError {
   const ends = error instanceof AssertionError ||
-    error instanceof DkvError && error.code === "DATA_CORRUPT";
+    (error instanceof DkvError && error.code === "DATA_CORRUPT");
   if (ends) onFatalError(error);
   if (error instanceof DkvError) {
     // Corrupt data is reported as UNREACHABLE, because clients then repeat the request on another

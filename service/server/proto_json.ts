@@ -117,7 +117,7 @@ function toInteger(value: unknown, field: protobuf.Field): number | string {
   const type = scalarOf(field);
   const bits = field.long ? 64 : 32;
   const isInteger = typeof value === "bigint" || Number.isSafeInteger(value) ||
-    typeof value === "string" && INTEGER_REGEXP.test(value);
+    (typeof value === "string" && INTEGER_REGEXP.test(value));
   if (isInteger) {
     const integer = BigInt(value as string);
     const wrap = /^(uint|fixed)/.test(type) ? BigInt.asUintN : BigInt.asIntN;

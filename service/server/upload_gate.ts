@@ -148,7 +148,7 @@ export class UploadGate {
     const { owner, isPaused, isRemoteClosed } = stream;
     const isHttp2 = this.#http2 !== null;
     stream.isAdmitted = true;
-    if (isHttp2 && !isPaused || isRemoteClosed) return;
+    if ((isHttp2 && !isPaused) || isRemoteClosed) return;
     // A small request fits into the window with which its stream began.
     if (bytes !== null && bytes <= LIMITS.initialWindowBytes / 2) return;
     const { client, openCalls, socket } = this.#options;

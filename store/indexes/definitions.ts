@@ -170,7 +170,7 @@ export class Definitions {
     let next: Key | undefined;
     let oldest = Infinity;
     for (const [key, revision] of this.#building) {
-      if (revision > oldest || revision === oldest && key > next!) continue;
+      if (revision > oldest || (revision === oldest && key > next!)) continue;
       next = key;
       oldest = revision;
     }

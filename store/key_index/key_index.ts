@@ -308,7 +308,7 @@ export class KeyIndex {
     const keys = new Set(attached);
     let slots = 0;
     const correct = ({ key }: KeyVersion) => {
-      const isOver = slots >= keysMax || slots > 0 && this.timer.isUp;
+      const isOver = slots >= keysMax || (slots > 0 && this.timer.isUp);
       slots += slotsOf(key);
       if (isOver) next = key;
       else if (this.get(key, revision)?.lease === lease) keys.add(key);

@@ -113,7 +113,7 @@ export function selectsAny(
   summary: Summary,
 ): boolean {
   return summary.revision >= options.changedFrom ||
-    options.withPresent && summary.effectiveItems > 0;
+    (options.withPresent && summary.effectiveItems > 0);
 }
 
 /** The first index below `length` that fails a test which only the first indexes pass. */

@@ -236,7 +236,7 @@ export class Run implements Layer {
     const { fanout, leafBytes } = this.#file.sizes;
     const bytes = children.reduce((sum, { fence }) => sum + fence.length, 0);
     return children.length <= CHILDREN_MIN ||
-      children.length <= fanout && bytes <= FENCE_LEAVES_MAX * leafBytes;
+      (children.length <= fanout && bytes <= FENCE_LEAVES_MAX * leafBytes);
   }
 }
 

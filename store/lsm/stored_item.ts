@@ -85,7 +85,7 @@ export function isSelected(
   options: IteratorOptions,
 ): boolean {
   const flags = item.varint();
-  return options.withPresent && isEffective(flags) ||
+  return (options.withPresent && isEffective(flags)) ||
     item.varint() >= options.changedFrom;
 }
 

@@ -46,7 +46,7 @@ function compactionError(
 ): ErrorResult | null {
   const { revision, raiseIfUnused } = request;
   const raise = request.raise ||
-    raiseIfUnused && current <= EMPTY_STATE.revision;
+    (raiseIfUnused && current <= EMPTY_STATE.revision);
   if (!Number.isSafeInteger(revision) || revision <= 0) {
     const text = `Revision is not a positive integer: ${revision}`;
     return errorResult("REVISION_INVALID", text);

@@ -331,7 +331,7 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
 
   apply(request, execution) {
     const head = execution.queues.listeners.held(request);
-    if (!head || head.hasSucceeded && request.goesOn) return notHeld(request);
+    if (!head || (head.hasSucceeded && request.goesOn)) return notHeld(request);
     let work = workOn(head);
     if (request.errors.length > 0) {
       // A failure reads the message for its backoff, and may copy it to keys of Deno KV.

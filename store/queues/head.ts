@@ -47,7 +47,8 @@ export interface Versioned {
 /** True if a message may be what crashes its listeners. */
 export function isSuspect(head: MessageHead, store: Versioned): boolean {
   const suspicion = suspicionOf(head);
-  return suspicion === "full" || suspicion === "early" && !hasVersion14(store);
+  return suspicion === "full" ||
+    (suspicion === "early" && !hasVersion14(store));
 }
 
 /** About how much memory a message takes on each replica. */

@@ -494,7 +494,7 @@ export class Messages {
     const body = database === null ? null : this.#index.body(head);
     if (database === null || body === null) return false;
     const keys = new Set(body.keysIfUndelivered);
-    if (keys.size === 0 || writer.isFull && keys.size > 1) return false;
+    if (keys.size === 0 || (writer.isFull && keys.size > 1)) return false;
     const value = encodeStoredValue({ encoding: "v8", data: body.value });
     // Begins a new revision, so that all these keys get the same, new versionstamp, as in Deno KV.
     writer.begin();

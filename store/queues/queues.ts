@@ -170,7 +170,7 @@ export class Queues {
     }
     // Pausing or declaring ever new names would add keys without a limit.
     return request.isPaused || setsAny(request) ||
-      isDeclaration(request.queue) && !request.undeclare;
+      (isDeclaration(request.queue) && !request.undeclare);
   }
 
   /** Cancels, drops, retries or clears messages, or lets a schedule occur now. */

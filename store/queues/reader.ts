@@ -396,7 +396,7 @@ export class QueueReader {
   /** How the listener of a running message has described itself; empty for other messages. */
   #holderOf(head: Head, { seesDeclaration }: Viewer): string {
     const { queue, state, holder, hasSharedHolder } = head;
-    if (state !== "running" || hasSharedHolder && !seesDeclaration) return "";
+    if (state !== "running" || (hasSharedHolder && !seesDeclaration)) return "";
     const holding = hasSharedHolder ? declarationOf(queue)! : queue;
     return this.#listener(holding, holder)?.holder ?? "";
   }

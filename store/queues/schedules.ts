@@ -247,7 +247,7 @@ export class Schedules {
     // a schedule with `pileUp` would otherwise fill the disk.
     const pileBytes = (message.value.length + MESSAGE_OVERHEAD_BYTES) *
       queue.occurrences(name);
-    if (!isUnstarted || pileUp && pileBytes < LIMITS.pileBytesMax) {
+    if (!isUnstarted || (pileUp && pileBytes < LIMITS.pileBytesMax)) {
       lastMs = atMs;
       this.#enqueueOccurrence(message, queue.queue, `${name}@${lastMs}`);
     }

@@ -66,13 +66,13 @@ export class TenantBacklog implements Backlog {
   /** True if the search has stopped early, and must go on in the next log entry. */
   get isCutShort(): boolean {
     return this.#drops === DROPS_MAX ||
-      this.#hasTaken && this.#passes >= PASSES_MAX;
+      (this.#hasTaken && this.#passes >= PASSES_MAX);
   }
 
   get hasSuspects(): boolean {
     const next = this.#index.lines.first(this.#declaration)?.first("ready");
     return this.#suspectWait !== null ||
-      next !== undefined && isSuspect(next, this.#index);
+      (next !== undefined && isSuspect(next, this.#index));
   }
 
   peek(listener: ListenerLoad): Head | undefined {

@@ -93,7 +93,7 @@ export function* browse(
 ): Steps<TreePage> {
   const { start: first, end } = rangeBelow(prefix);
   const from = (start: Key | null) =>
-    start === null || end !== null && start >= end ? null : { start, end };
+    start === null || (end !== null && start >= end) ? null : { start, end };
   const keysMax = search === "" ? SAMPLE_KEYS : KEYS_PER_STEP;
   const nodes: TreeNode[] = [];
   let rest = from(start > first ? start : first);

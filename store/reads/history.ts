@@ -290,7 +290,7 @@ export class HistoryView {
         if (query.limit > 0 && differs(found)) {
           pageBytes += bytes;
           const isFull = pageKeys === query.limit ||
-            pageKeys > 0 && pageBytes > PAGE_BYTES;
+            (pageKeys > 0 && pageBytes > PAGE_BYTES);
           if (isFull) return page(key);
           pageKeys++;
         }

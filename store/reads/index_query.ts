@@ -126,7 +126,7 @@ export function* queryIndex(
     bytes += ENTRY_OVERHEAD_BYTES + record.key.length + record.valueBytes +
       rank.length;
     more = records.length === limit ||
-      records.length > 0 && bytes > LIMITS.listPageBytes;
+      (records.length > 0 && bytes > LIMITS.listPageBytes);
     if (more) return false;
     records.push(record);
     positions.push(walk.selection.cursorOf(rank));

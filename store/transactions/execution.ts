@@ -372,7 +372,7 @@ export class Execution {
     }
     const { range } = selection;
     const readsValues = !selection.keysOnly ||
-      isRange && needsValues(selection);
+      (isRange && needsValues(selection));
     const { writes, deletes } = this.#readMode;
     const subtract = ({ key, value }: KeyWrite) => {
       this.#bytesLeft -= ENTRY_OVERHEAD_BYTES + key.length +

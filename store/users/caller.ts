@@ -58,5 +58,5 @@ export function unverified(name: string): Caller {
 /** True if the client has not proven who it is. */
 export function isUnverified(caller: Caller): boolean {
   return caller.type === "anonymous" ||
-    caller.type === "user" && caller.credential === NO_CREDENTIAL;
+    (caller.type === "user" && caller.credential === NO_CREDENTIAL);
 }

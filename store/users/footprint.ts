@@ -280,7 +280,7 @@ export function growsStore(footprint: Footprint): boolean {
     footprint,
     (access) =>
       needsRoom(access) ||
-      access.type === "administer" && access.grows === true,
+      (access.type === "administer" && access.grows === true),
   );
 }
 
@@ -326,6 +326,6 @@ function mayRecur(access: Access): boolean {
 /** True if an access adds data, which a quota limits. */
 export function needsRoom(access: Access): boolean {
   return access.type === "store" || access.type === "grantLease" ||
-    access.type === "useQueue" && access.addedBytes > 0 ||
-    access.type === "changeIndex" && access.creates;
+    (access.type === "useQueue" && access.addedBytes > 0) ||
+    (access.type === "changeIndex" && access.creates);
 }

@@ -95,7 +95,7 @@ export class Privileges {
    */
   mayUse(database = this.#database): boolean {
     return this.isRoot || this.#databases.has(database) ||
-      database === DEFAULT && this.#isOnlyInDefault;
+      (database === DEFAULT && this.#isOnlyInDefault);
   }
 
   /**
@@ -106,7 +106,7 @@ export class Privileges {
    */
   get mayUseLeases(): boolean {
     return this.writable?.length !== 0 ||
-      this.#database === DEFAULT && this.#isOnlyInDefault && !this.mayBackUp;
+      (this.#database === DEFAULT && this.#isOnlyInDefault && !this.mayBackUp);
   }
 
   /**
@@ -157,7 +157,7 @@ function merge(permissions: readonly Permission[]): Range[] {
   const merged: Range[] = [];
   for (const range of ranges) {
     const last = merged.at(-1);
-    if (last === undefined || last.end !== null && last.end < range.start) {
+    if (last === undefined || (last.end !== null && last.end < range.start)) {
       merged.push(range);
     } else if (isBefore(last.end, range.end)) {
       merged[merged.length - 1] = { start: last.start, end: range.end };

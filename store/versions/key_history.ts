@@ -88,7 +88,7 @@ export class KeyHistory {
     let rest: Range | null = null;
     let visited = 0;
     index.visit(range, changedAfter(after), (newest) => {
-      const isOver = visited === keysMax || visited > 0 && timer?.isUp;
+      const isOver = visited === keysMax || (visited > 0 && timer?.isUp);
       visited++;
       if (isOver) rest = { ...range, start: newest.key };
       else if (!filter || filter(newest.key)) {
@@ -144,7 +144,7 @@ export class KeyHistory {
       const isRecreated = firstPosition !== 0 &&
         (last?.createRevision ?? 0) > a;
       const isSelected = deletedOnly
-        ? last?.version === 0 || withRecreated && isRecreated
+        ? last?.version === 0 || (withRecreated && isRecreated)
         : firstPosition !== putPosition(last);
       if (isSelected) keys.push(newest.key);
     });

@@ -456,12 +456,12 @@ export class Mvcc {
     const mayCutShort = Boolean(options.isPinned || filter);
     this.#visitRange(range, this.#candidatesAt(at, reverse), (newest) => {
       const record = this.#recordAt(newest, at);
-      if (record === undefined || filter && !filter(record.key)) {
+      if (record === undefined || (filter && !filter(record.key))) {
         more = isCutShort = mayCutShort &&
           (++skipped > SKIPPED_KEYS_MAX || this.timer.isUp);
         return !more;
       }
-      more = limit > 0 && records.length >= limit || bytes >= bytesMax;
+      more = (limit > 0 && records.length >= limit) || bytes >= bytesMax;
       if (more) return false;
       bytes += ENTRY_OVERHEAD_BYTES + record.key.length +
         (keysOnly ? 0 : record.valueBytes);
@@ -497,7 +497,7 @@ export class Mvcc {
     let rest: Range | null = null;
     const visit = (newest: KeyVersion): boolean => {
       const { key } = newest;
-      if (visited === keysMax || visited > 0 && this.timer.isUp) {
+      if (visited === keysMax || (visited > 0 && this.timer.isUp)) {
         rest = reverse
           ? { start: range.start, end: keyAfter(key) }
           : { start: key, end: range.end };
@@ -505,7 +505,7 @@ export class Mvcc {
       }
       visited++;
       const record = this.#recordAt(newest, at);
-      if (record === undefined || filter && !filter(key)) return true;
+      if (record === undefined || (filter && !filter(key))) return true;
       count++;
       if (!countOnly) metas.push(record);
       return true;

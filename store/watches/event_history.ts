@@ -203,8 +203,8 @@ export class EventHistory {
       if (
         events.length >= eventsMax || bytes >= bytesMax ||
         rowsInRange >= rowsMax || rows - rowsInRange >= OTHER_ROWS_MAX ||
-        rows >= ROWS_MIN && this.#timer.isUp ||
-        options.isOneRevision && revision > fromRevision
+        (rows >= ROWS_MIN && this.#timer.isUp) ||
+        (options.isOneRevision && revision > fromRevision)
       ) {
         if (!isNext && revision === fromRevision) {
           const nextPosition = row.position;

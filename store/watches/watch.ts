@@ -426,7 +426,7 @@ export class Watchers {
     for (const watcher of [...this.#live.values()]) {
       const { range } = watcher.options;
       const end = endOf(range);
-      if (last < range.start || end !== null && end <= first) continue;
+      if (last < range.start || (end !== null && end <= first)) continue;
       this.#makeLate(watcher, revision);
       if (watcher.nextRevision === revision) watcher.nextPosition = position;
     }
@@ -631,7 +631,7 @@ export class Watchers {
     const endsParts = watcher.isInRevision &&
       throughRevision >= watcher.nextRevision;
     this.#delist(watcher);
-    const isTaken = events.length === 0 && !endsParts ||
+    const isTaken = (events.length === 0 && !endsParts) ||
       options.deliver(events, throughRevision);
     if (isTaken) {
       watcher.isInRevision = watcher.isInRevision

@@ -50,7 +50,7 @@ needs(["read"], "documents: links lead to existing pages and headings", () => {
       const [path = "", anchor] = link.split("#");
       const target = path === "" ? page : resolved(page, path);
       const isDead = !existsSync(ROOT + target) ||
-        anchor !== undefined && !anchorsOf(read(target)).includes(anchor);
+        (anchor !== undefined && !anchorsOf(read(target)).includes(anchor));
       if (isDead) dead.push(`${page}: ${link}`);
     }
   }

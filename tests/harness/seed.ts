@@ -13,7 +13,7 @@ const DEFAULT_SEED = 20261226;
 const { state } = Deno.permissions.querySync({ name: "env", variable: "SEED" });
 
 export const SEED = Number(
-  state === "granted" && Deno.env.get("SEED") || DEFAULT_SEED,
+  (state === "granted" && Deno.env.get("SEED")) || DEFAULT_SEED,
 );
 
 fc.configureGlobal({ seed: SEED });

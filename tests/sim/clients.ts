@@ -456,7 +456,7 @@ export class Client {
     const isPlain = request?.type === "put" || request?.type === "delete" ||
       request?.type === "transact";
     const isBare = request?.type === "atomicWrite" ||
-      isPlain && this.#random.chance(100);
+      (isPlain && this.#random.chance(100));
     if (request !== null && !isBare) {
       const sequence = ++this.#sequence;
       writeId = {
@@ -543,11 +543,11 @@ export class Client {
           };
         }
         this.#replica = this.#random.pick(this.#host.clientTargets());
-        const isFinal = isExpired && isUncertain ||
+        const isFinal = (isExpired && isUncertain) ||
           reply.error?.code.startsWith("REVISION_") ||
           reply.error?.code === "PERMISSION_DENIED" ||
           reply.error?.code === "QUOTA_EXCEEDED" ||
-          operation.request !== null && operation.writeId === null;
+          (operation.request !== null && operation.writeId === null);
         if (isFinal || attempts >= ATTEMPTS_MAX) {
           this.#lastGivenUp = operation.writeId?.sequence ?? this.#lastGivenUp;
           history.gaveUp(operation, isUncertain ? "unknown" : "failed");

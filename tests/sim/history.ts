@@ -287,7 +287,7 @@ function withoutUnseen(
     if (input.type === "compareAndSet") seen.add(input.expected);
   }
   return operations.filter(({ input, return: end }) =>
-    end !== Infinity || input.type !== "read" && seen.has(input.value)
+    end !== Infinity || (input.type !== "read" && seen.has(input.value))
   );
 }
 

@@ -325,7 +325,7 @@ export class Process implements Clock {
     const { machine } = this;
     const { isDamaged, isOutdated } = machine.directory;
     const isUnusable = hasCode(error, "MEMBERSHIP_REFUSED") ||
-      hasCode(error, "DATA_CORRUPT") && (isDamaged || isOutdated);
+      (hasCode(error, "DATA_CORRUPT") && (isDamaged || isOutdated));
     if (isUnusable) return machine.replaceDirectory(error.message);
     if (!((error.cause ?? error) instanceof Crashed)) throw error;
     machine.crash(error.message);

@@ -42,8 +42,8 @@ export class Operator {
     const outside = machines.find((one) =>
       this.#mistaken.has(one) ||
       // A draining node doesn't join.
-      !main.has(one.member) && !dead.includes(one) &&
-        !catalogue?.isDraining(one.name)
+      (!main.has(one.member) && !dead.includes(one) &&
+        !catalogue?.isDraining(one.name))
     );
     const missing = outside ?? this.#missing[0];
     return missing && `the cluster lacks ${missing.name}: ${main}`;
@@ -157,7 +157,8 @@ export class Operator {
     if (main.on(machine).disk.isRotten && isSilent) return;
     // A node may never read the damaged bytes, or never learn of its removal.
     if (
-      directory.isDamaged || main.everMembers.has(member!) && !main.has(member)
+      directory.isDamaged ||
+      (main.everMembers.has(member!) && !main.has(member))
     ) {
       return machine.replaceDirectory("the operator gives up its directory");
     }

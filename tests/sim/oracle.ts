@@ -222,7 +222,7 @@ export class Oracle {
   /** Applies the last committed entry. Null if the models need no reference store for it. */
   #applyToReference(): ReferenceEntry | null {
     const isNeeded = this.indexes !== null ||
-      this.hasBacklog && this.queues === null;
+      (this.hasBacklog && this.queues === null);
     if (!isNeeded) return null;
     this.#referenceStore ??= loadStore(new FakeRows(), EMPTY_STATE, LIMITS);
     return new ReferenceEntry(this.#referenceStore, this.committed);

@@ -79,7 +79,7 @@ export class ReferenceEntry {
     while (model.revision < this.#revisions[offset]!) {
       const changes = this.#changes.get(model.revision + 1) ?? [];
       const entries = changes.flatMap(({ key, isExpired }) =>
-        isExpired && model.now.get(key) || []
+        (isExpired && model.now.get(key)) || []
       );
       const isOfTtls = entries.length > 0 &&
         entries.every(({ lease }) => deadlineOf(lease) < Infinity);

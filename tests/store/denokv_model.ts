@@ -73,7 +73,9 @@ export function modelAtomicWrite(
 
   const changes = [...new Set(order)].flatMap((key): Change[] => {
     const next = after.get(key);
-    if (next === undefined || next === null && stored(key) === null) return [];
+    if (next === undefined || (next === null && stored(key) === null)) {
+      return [];
+    }
     const lease = next?.expireAtMs ? leaseOfDeadline(next.expireAtMs) : 0n;
     return [[`denokv/${database}/${key}`, next && unparse(next), lease]];
   });
@@ -98,7 +100,7 @@ function changed(
     case "min":
     case "max": {
       const [a, b] = [uint(before), uint(given)];
-      if (b === null || before !== null && a === null) return "invalid";
+      if (b === null || (before !== null && a === null)) return "invalid";
       if (a === null) return given;
       return uintValue((a < b) === (mutation.type === "min") ? a : b);
     }
@@ -127,7 +129,7 @@ function summed(
   );
   const by = numeric(given);
   const isOdd = limits.some((limit) =>
-    limit === null || limit !== undefined && typeof limit !== typeof by
+    limit === null || (limit !== undefined && typeof limit !== typeof by)
   );
   if (by === null || isOdd) return "invalid";
   if (before === null) return numericValue(by);

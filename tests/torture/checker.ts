@@ -521,7 +521,7 @@ function revisionOf(response: Response) {
     return { revision: response.modRevision, isCurrent: false };
   }
   const hasNone = response.type === "added" ||
-    response.type === "deleted" && response.deleted === 0;
+    (response.type === "deleted" && response.deleted === 0);
   if (hasNone) return { revision: 0, isCurrent: false };
   if (response.type !== "balances" || response.revision !== 0) {
     return { revision: response.revision, isCurrent: true };

@@ -218,7 +218,7 @@ async function stop(why: string): Promise<void> {
 function zonesOf(nodes: number, round: number): string[] {
   // The three kinds of storage take turns, too, and each must meet zones.
   const isTurn = round % 3 === (Math.floor(round / 3) + 1) % 3;
-  if (nodes < 3 || !isTurn && !plan.required.includes("lose zone")) return [];
+  if (nodes < 3 || (!isTurn && !plan.required.includes("lose zone"))) return [];
   const zones = ["a", "b", "c", "a", "a", "b", "c"];
   return Array.from({ length: nodes }, (_, at) => zones[at % zones.length]!)
     .sort();

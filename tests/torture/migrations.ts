@@ -91,7 +91,7 @@ export class Migrations implements AsyncDisposable {
 
   noteFault(kind: FaultKind): void {
     const isCrash = kind === "power loss" ||
-      kind.startsWith("kill ") && kind !== "kill client";
+      (kind.startsWith("kill ") && kind !== "kill client");
     if (isCrash && this.#isMigrating) this.counts.crashes++;
   }
 

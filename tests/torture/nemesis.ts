@@ -253,10 +253,11 @@ export class Nemesis {
       (kind !== "outlast sessions" || shortSessions) &&
       (groupOf(kind) !== "database" || databases.names.length > 1) &&
       (kind !== "lose new node" ||
-        disks === null && images === null && this.#newNodes < NEW_NODES_MAX) &&
+        (disks === null && images === null &&
+          this.#newNodes < NEW_NODES_MAX)) &&
       (kind !== "lose zone" || zones.length > 0) &&
       // The directory of a small disk can't be moved. With zones, most nodes may be learners.
-      (kind !== "wipe majority" || disks === null && zones.length === 0);
+      (kind !== "wipe majority" || (disks === null && zones.length === 0));
   }
 
   async #inject<Kind extends FaultKind>(kind: Kind): Promise<void> {

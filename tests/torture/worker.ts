@@ -254,7 +254,7 @@ class Sequence {
     if (outcome.type !== "ok") return null;
     const { response } = outcome;
     const isWrite = response.type === "put" ||
-      response.type === "deleted" && response.deleted > 0;
+      (response.type === "deleted" && response.deleted > 0);
     for (const floors of Object.values(this.#floors)) {
       if (isWrite && "key" in sent) floors.set(sent.key, response.revision);
     }

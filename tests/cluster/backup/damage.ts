@@ -131,7 +131,7 @@ async function outcomeOf(sample: Sample, intact: Reading): Promise<Outcome> {
     return isWarned ? "warned" : "different";
   } catch (error) {
     const isRefusal = error instanceof CommandError ||
-      error instanceof DkvError && error.code !== "INTERNAL";
+      (error instanceof DkvError && error.code !== "INTERNAL");
     if (isRefusal) return "refused";
     throw error;
   }

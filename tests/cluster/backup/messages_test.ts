@@ -115,7 +115,7 @@ directoryTest(
         since = first.store.state;
       }
       for (const [atMs, rows] of moments) {
-        if (atMs < fromMs || atMs > fromMs && !random.chance(300)) continue;
+        if (atMs < fromMs || (atMs > fromMs && !random.chance(300))) continue;
         const saved = await savedRows(directory, { atMs });
         assertEquals(
           described(saved),

@@ -388,9 +388,9 @@ Deno.test("group: a forwarded proposal is not submitted again if the dead leader
   const { world, leader, follower } = elected();
   // A majority stores the write, but the followers do not receive the commit index.
   world.lost = (message) =>
-    message.from === leader.member && message.type === "heartbeat" ||
-    message.from === leader.member && message.type === "append" &&
-      message.entries.length === 0;
+    (message.from === leader.member && message.type === "heartbeat") ||
+    (message.from === leader.member && message.type === "append" &&
+      message.entries.length === 0);
   const call = world.write(follower, "a");
   world.dead.add(leader.member);
   world.lost = () => false;

@@ -36,7 +36,7 @@ async function main(): Promise<number> {
     only: "",
     help: false,
   });
-  if (help || mode !== "diff" && mode !== "torture") {
+  if (help || (mode !== "diff" && mode !== "torture")) {
     console.log(USAGE);
     return help ? 0 : 2;
   }

@@ -129,7 +129,7 @@ export function checkPromise(message: Message, durable: DiskContents): void {
   if (candidate !== null) {
     must(
       hardState.term > term ||
-        hardState.term === term && hardState.vote === candidate,
+        (hardState.term === term && hardState.vote === candidate),
       "durable before voted",
       () =>
         `${from} votes for ${candidate} in term ${term}, but its disk has ` +

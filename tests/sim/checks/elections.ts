@@ -113,7 +113,7 @@ export class Elections {
     // A candidate enters its term before its vote is durable, and with a slow disk, it may even
     // begin its next pre-vote. Such a vote explains the term of the candidate, and of nobody else.
     const isOwnTerm = role === "candidate" ||
-      hardState.term === term && hardState.vote === member;
+      (hardState.term === term && hardState.vote === member);
     must(
       term <= this.#campaigned || isOwnTerm,
       "only candidates raise terms",

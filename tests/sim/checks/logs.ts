@@ -85,8 +85,8 @@ export class Logs {
 function isSame(a: LogEntry, b: LogEntry): boolean {
   if (a === b) return true;
   if (a.type === "batch" && b.type === "batch") {
-    return a.data === b.data || a.data.length === b.data.length &&
-        a.data.every((byte, i) => byte === b.data[i]);
+    return a.data === b.data || (a.data.length === b.data.length &&
+      a.data.every((byte, i) => byte === b.data[i]));
   }
   if (a.type !== "configuration" || b.type !== "configuration") {
     return a.type === b.type;

@@ -54,7 +54,7 @@ export class States {
     const { store, stateCheck } = replica.group!;
     must(
       stateCheck.verdict === "same" || this.#diverged.has(replica.member) ||
-        stateCheck.verdict === "undecided" && this.#diverged.size > 0,
+        (stateCheck.verdict === "undecided" && this.#diverged.size > 0),
       "no false alarm about different data",
       () => `${replica.member} reports: ${stateCheck.verdict}`,
     );

@@ -92,7 +92,7 @@ function claimsSurvival({ machines, config, clock }: Cluster): boolean {
   const tolerated = answering.filter(({ isReady }) => isReady)
     .map(({ host }) => host!.redundancy.failuresTolerated);
   return summaryOf(rows)?.text.startsWith("survives") ||
-    tolerated.length > 0 && Math.min(...tolerated) > 0;
+    (tolerated.length > 0 && Math.min(...tolerated) > 0);
 }
 
 /** A group that commits no write in time; undefined if all groups do. */

@@ -62,7 +62,7 @@ export class WatchCheck {
         event.modRevision === revision &&
         (entry === null || isSameEntry(event, entry)) &&
         (event.previous === null ||
-          previous !== null && isSameEntry(event.previous, previous));
+          (previous !== null && isSameEntry(event.previous, previous)));
     };
     must(
       events.length === expected.length && events.every(isExpected),
@@ -115,7 +115,7 @@ export class WatchCheck {
       const event = events[this.#position]!;
       if (event.revision > throughRevision || taken.length === countMax) break;
       if (event.revision < this.nextRevision) continue;
-      if (event.key < start || end !== null && event.key >= end) continue;
+      if (event.key < start || (end !== null && event.key >= end)) continue;
       if (this.#includes(event.key)) taken.push(event);
     }
     return taken;

@@ -81,7 +81,7 @@ export class SplitBackups {
     const replicas = groups.map((group) => this.#currentReplicaOf(group));
     const isComplete = !replicas.includes(undefined);
     // The catalogue is in `default`, so no backup can do without that group.
-    if (replicas[0] === undefined || isFull && !isComplete) return false;
+    if (replicas[0] === undefined || (isFull && !isComplete)) return false;
     // A full backup waits for each shard that has been split off.
     const isListed = shards.flatMap(({ oracle }) => oracle.splits)
       .every(({ child }) => child < shards.length);

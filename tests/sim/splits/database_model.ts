@@ -179,10 +179,10 @@ export class DatabaseModel {
     write.effect = { client: writeId.client, result };
     const isForAnyShard = request.type === "compact" ||
       request.type === "revert" ||
-      request.type === "listen" && request.request.queue === DECLARED_QUEUE ||
-      request.type === "createIndexes" &&
-        isDeclaration(request.indexes[0]!.prefix) ||
-      request.type === "delete" && !isOneKey(request.range!);
+      (request.type === "listen" && request.request.queue === DECLARED_QUEUE) ||
+      (request.type === "createIndexes" &&
+        isDeclaration(request.indexes[0]!.prefix)) ||
+      (request.type === "delete" && !isOneKey(request.range!));
     must(
       isForAnyShard || owns(shard.range, write.anchor),
       "each position has one owner",
@@ -441,7 +441,7 @@ export class DatabaseModel {
     );
     must(
       !value || isDeadline(value.lease) || this.#leases.has(value.lease) ||
-        store.expiry.isBehind && store.timers.leaseInfo(value.lease) !== null,
+        (store.expiry.isBehind && store.timers.leaseInfo(value.lease) !== null),
       "keys end with their lease",
       () => `${key} outlives the lease ${value?.lease} at index ${index}`,
     );

@@ -163,7 +163,7 @@ export class QueueModel {
     const occurrences = queues.status(queue, wallTimeMs).enqueuedTotal;
     const before = this.#schedules.get(queue);
     const isOverdue = nextAtMs <= wallTimeMs ||
-      nextAtMs === before?.nextAtMs && before.isOverdue;
+      (nextAtMs === before?.nextAtMs && before.isOverdue);
     this.#schedules.set(queue, { nextAtMs, occurrences, isOverdue });
     if (!before) return;
     const hasOccurred = nextAtMs !== before.nextAtMs;

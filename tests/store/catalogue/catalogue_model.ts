@@ -371,7 +371,7 @@ export class CatalogueModel {
       this.#areMembers(target ? [target] : []);
     const isRedirected = lost.includes(group.target ?? "") &&
       (group.former.size > 0 || target === undefined);
-    if (!isOneStep || isMoving && !isRedirected) return "MEMBERSHIP_REFUSED";
+    if (!isOneStep || (isMoving && !isRedirected)) return "MEMBERSHIP_REFUSED";
     const kept = new Map([...group.wanted, ...group.former]);
     const wanted = new Map(
       hosts.map((host) => [host, kept.get(host) ?? idOf(host, epoch)]),

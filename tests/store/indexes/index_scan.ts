@@ -111,7 +111,7 @@ export function isInRange(row: Row, range: IndexRange): boolean {
   );
   if (start === undefined) {
     return end === undefined ||
-      rankOf(next) === rankOf(end) && compareFields(next, end) < 0;
+      (rankOf(next) === rankOf(end) && compareFields(next, end) < 0);
   }
   return compareFields(next, start) >= 0 &&
     (end === undefined

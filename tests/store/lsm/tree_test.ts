@@ -89,7 +89,8 @@ class Pair {
     for (const [key, versions] of this.model) {
       const current = this.at(key, revision);
       const kept = versions.filter((version) =>
-        version.modRevision > revision || version === current && isPut(version)
+        version.modRevision > revision ||
+        (version === current && isPut(version))
       );
       for (let gone = kept.length; gone < versions.length; gone++) {
         this.tree.release(key.length);
@@ -165,7 +166,7 @@ function compareReads(pair: Pair, random: Random): void {
   const changedFrom = random.pick([revision + 1, Infinity]);
   const selected = keys.flatMap((key) => pair.at(key) ?? [])
     .filter((newest) =>
-      withPresent && isPut(newest) || newest.modRevision >= changedFrom
+      (withPresent && isPut(newest)) || newest.modRevision >= changedFrom
     );
   const positions = (versions: KeyVersion[]) =>
     versions.map(({ position }) => position).join();

@@ -240,9 +240,9 @@ export class QueueModel {
       return this.#situation.count("not held");
     }
     const needsRoom = operations.some((operation) =>
-      operation.type === "changeMessages" &&
-        operation.action === "runSchedule" ||
-      operation.type === "configureQueue" && this.#needsRoom(operation)
+      (operation.type === "changeMessages" &&
+        operation.action === "runSchedule") ||
+      (operation.type === "configureQueue" && this.#needsRoom(operation))
     );
     if (needsRoom && this.#situation.isFull) {
       return assertEquals(outcome(result), "QUOTA_EXCEEDED");
@@ -402,7 +402,7 @@ export class QueueModel {
     const suspects = held.filter(this.#handOut.isSuspect).length;
     for (const message of held) {
       const isBlamed = held.length === 1 ||
-        message.delivery!.isAlone && suspects === 1;
+        (message.delivery!.isAlone && suspects === 1);
       this.#messages.release(message, isBlamed ? "crashed" : "lost");
     }
     this.#leases.delete(lease);

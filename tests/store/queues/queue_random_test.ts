@@ -42,7 +42,7 @@ function run(seed: number, newRows: () => Rows): Iterable<string> {
 Deno.test("queues: all controls follow the model, with quotas, full disks, restarts and restores", () => {
   // Fixed seeds, so that every run of this test finds the same faults. The next test varies them.
   const missing = new Set(COVERED);
-  for (let seed = 1; seed <= 10 || missing.size > 0 && seed <= 50; seed++) {
+  for (let seed = 1; seed <= 10 || (missing.size > 0 && seed <= 50); seed++) {
     for (const what of run(seed, () => new FakeRows(tinyMemory(20_000)))) {
       missing.delete(what);
     }

@@ -74,7 +74,7 @@ export class QuotaModel {
     const { isUsedUp } = this.#check;
     assertEquals(
       isUsedUp,
-      bytes > 0 || keys > 0 && neededKeys > keys,
+      bytes > 0 || (keys > 0 && neededKeys > keys),
       "The quota is used up",
     );
     return isUsedUp;
@@ -136,7 +136,7 @@ function operationsOf(request: Request): readonly api.Operation[] {
 
 function isByJob(operation: api.Operation): boolean {
   return operation.type === "report" ||
-    operation.type === "finish" && operation.errors.length === 0;
+    (operation.type === "finish" && operation.errors.length === 0);
 }
 
 /** A schedule counts as a message. A schedule without a time is a removal. */
@@ -145,14 +145,14 @@ function addsMessage(operation: api.Operation): boolean {
     return operation.everyMs > 0 || operation.cron !== "";
   }
   return operation.type === "enqueue" ||
-    operation.type === "changeMessages" && operation.action === "runSchedule";
+    (operation.type === "changeMessages" && operation.action === "runSchedule");
 }
 
 function addsBytes(operation: api.Operation): boolean {
   return addsMessage(operation) ||
     operation.type === "modify" ||
-    operation.type === "finish" && operation.result !== undefined ||
-    operation.type === "report" && operation.progress !== undefined;
+    (operation.type === "finish" && operation.result !== undefined) ||
+    (operation.type === "report" && operation.progress !== undefined);
 }
 
 function sum(

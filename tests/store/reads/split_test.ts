@@ -142,7 +142,7 @@ function listAll(view: View, limit: number, reverse: boolean): Key[] {
   const keys: Key[] = [];
   for (let range = ALL;;) {
     const { entries, more } = allSteps(view.page(range, options));
-    assert(entries.length > 0 || range === ALL && !more, "an empty page");
+    assert(entries.length > 0 || (range === ALL && !more), "an empty page");
     keys.push(...entries.map(({ key }) => key));
     if (!more) return keys;
     range = rangeAfter(range, { entries, reverse });

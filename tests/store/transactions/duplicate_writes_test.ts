@@ -35,7 +35,7 @@ function isWrittenTwice(footprint: Footprint, key: string): boolean {
   const deletes = (part: Footprint) =>
     someOf(part, (one) => one.type === "delete" && isWithin(one.range, key));
   const writing = parts.filter((part) => stores(part) || deletes(part));
-  return type === "all" && writing.length > 1 && writing.some(stores) ||
+  return (type === "all" && writing.length > 1 && writing.some(stores)) ||
     parts.some((part) => isWrittenTwice(part, key));
 }
 

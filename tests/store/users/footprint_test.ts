@@ -664,7 +664,7 @@ function covers(access: Access, { key, version }: VersionRow): boolean {
     case "store":
       // The footprint of `setSuffixed` has a placeholder for the end of the key.
       return key.startsWith(access.key.replace(/\xff+$/, "")) ||
-        version === 0 && key === access.from;
+        (version === 0 && key === access.from);
     case "delete":
       return version === 0 && isWithin(access.range, key);
     case "revokeLease":
@@ -704,7 +704,7 @@ Deno.test("footprints: every request writes within its footprint, also without r
       weighed.wait(waitMs, isFull);
       const request = withHeldMessages(step.request, weighed.store);
       const footprint = footprintOf(request);
-      if (footprint === null || isFull && growsStore(footprint)) continue;
+      if (footprint === null || (isFull && growsStore(footprint))) continue;
       weighed.check(request, footprint, isFull);
       const need = spaceNeedOf(footprint);
       if (need === "free" || need === "reserved" || isCompound(request)) {
@@ -773,7 +773,7 @@ Deno.test("footprints: records, builds and drops write within their footprints, 
     if (isLarge) weighed.apply(older, false);
     for (const { request, isFull } of steps) {
       const footprint = footprintOf(request);
-      if (footprint === null || isFull && growsStore(footprint)) continue;
+      if (footprint === null || (isFull && growsStore(footprint))) continue;
       weighed.check(request, footprint, isFull);
     }
     const all = delRange({ start: "", end: "z" });

@@ -79,10 +79,10 @@ class Consumer {
     );
     const isInRevision = isPart(this.events, this.through);
     assert(
-      !isInRevision && !isPart(events, through) ||
+      (!isInRevision && !isPart(events, through)) ||
         events.every(({ modRevision }) =>
           modRevision === this.through + 1 ||
-          !isInRevision && modRevision === through + 1
+          (!isInRevision && modRevision === through + 1)
         ),
       "a part has several revisions",
     );
