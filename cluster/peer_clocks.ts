@@ -70,7 +70,7 @@ export class PeerClocks {
   /**
    * The Unix time by this node's clock, in whole milliseconds. After a jump of the clock, it
    * continues from the time before the jump, until another node confirms the new time or
-   * `clockHoldMs` has passed. Call it at least once in each tick.
+   * `clockHoldMs` has passed.
    */
   heldWallMs(): number {
     const wallMs = this.#clock.wallMs();
@@ -87,6 +87,14 @@ export class PeerClocks {
     }
     this.#believe(wallMs);
     return wallMs;
+  }
+
+  /**
+   * Call it in each tick, so that a jump of the clock is noticed even if no group asks for the
+   * time.
+   */
+  noticeJump(): void {
+    this.heldWallMs();
   }
 
   #believe(wallMs: number): void {
