@@ -30,8 +30,8 @@ export interface Permission {
   readonly access: Access;
   /** The first key. */
   readonly start: Uint8Array;
-  /** Exclusive; empty for no upper bound. */
-  readonly end: Uint8Array;
+  /** Exclusive; missing if there is no upper bound, as in any range. */
+  readonly end?: Uint8Array;
   /** The database with the keys. */
   readonly database: string;
 }
@@ -201,7 +201,10 @@ export class Users {
     await this.#change({ type: "grantPermission", role, permission });
   }
 
-  /** Revokes the permission for exactly these keys. */
+  /**
+   * Revokes the permission for exactly these keys. The `start` and `end` of a
+   * {@linkcode Permission}, without its `access` and `database`, are its `range`.
+   */
   async revokePermission(
     role: string,
     keys: Keys,
@@ -237,10 +240,9 @@ export class Users {
       ),
       roles: roles.map(({ name, permissions }) => ({
         name,
-        permissions: permissions.map(({ range, ...rest }) => ({
-          ...rest,
-          ...range,
-        })),
+        permissions: permissions.map(({ range: { start, end }, ...rest }) =>
+          end.length === 0 ? { ...rest, start } : { ...rest, start, end }
+        ),
       })),
     };
   }

@@ -429,7 +429,8 @@ function grantAction(role: string, databases: readonly DatabaseInfo[]): Action {
 function permissionLine(role: string, permission: Permission): VNode {
   const { access } = permission;
   const database = permission.database || "default";
-  const [start, end] = [toLatin1(permission.start), toLatin1(permission.end)];
+  const start = toLatin1(permission.start);
+  const end = permission.end ? toLatin1(permission.end) : "";
   const [from, to] = [lineOf(start), lineOf(end)];
   const [text, keys] = end === prefixEnd(start)
     ? [`${from}…`, { prefix: from }]

@@ -142,7 +142,8 @@ async function permitted(
       access !== "write" && (database || "default") === name
     );
   const nodes = ranges.flatMap((range) => {
-    const [key, end] = [toLatin1(range.start), toLatin1(range.end)];
+    const key = toLatin1(range.start);
+    const end = range.end ? toLatin1(range.end) : "";
     const isFolder = end === prefixEnd(key);
     return isFolder || end === `${key}\0`
       ? { key, isFolder, keys: 0, bytes: 0, isEstimate: false, lease: 0n }

@@ -130,7 +130,7 @@ function keysOf(cli: Invocation<typeof ROLE_FLAGS>): Keys {
  * Describes the keys of a permission: `orders/…` for a prefix, `a` for a single key, otherwise both
  * bounds.
  */
-function rangeText({ start, end }: Permission): string {
+function rangeText({ start, end = new Uint8Array() }: Permission): string {
   const [from, to] = [toLatin1(start), toLatin1(end)];
   if (to === `${from}\0`) return printable(start);
   const last = start.at(-1);

@@ -148,6 +148,22 @@ clientSteps("bounds", {
     assertEquals((await users.list()).roles[0]?.permissions, []);
   },
 
+  async "a permission can be revoked as it is listed"(kv) {
+    const users = new Users(kv);
+    const listed = async () =>
+      (await users.list()).roles.find(({ name }) => name === "open")!
+        .permissions;
+    await users.addRole("open");
+    for (const range of [{}, { start: "a" }, { end: "b" }]) {
+      await users.grantPermission("open", "read", { range });
+    }
+    assertEquals((await listed()).length, 3);
+    for (const { access: _, database, ...range } of await listed()) {
+      await users.revokePermission("open", { range }, { database });
+    }
+    assertEquals(await listed(), []);
+  },
+
   async "a bound can be the longest key"(kv) {
     const longest = "k".repeat(LIMITS.keyBytesMax);
     await kv.put(longest, "");
