@@ -1,4 +1,4 @@
-/** How the gateway divides unary responses into chunks, without a connection. */
+/** How the gateway divides responses into chunks, without a connection. */
 
 import { assertEquals, assertGreater, assertLess } from "@std/assert";
 import { Buffer } from "node:buffer";
@@ -7,6 +7,7 @@ import { LIMITS, MIB } from "../../../base/limits.ts";
 import { NodeResources } from "../../../base/resources/resources.ts";
 import type { Sender } from "../../../service/server/call.ts";
 import type { JsonWriterOptions } from "../../../service/server/json_response.ts";
+import type { FormatWriter } from "../../../service/server/translated_response.ts";
 import { imported, needs } from "../../harness/needs.ts";
 import { prefixed } from "../../harness/raw_http2.ts";
 
@@ -34,7 +35,12 @@ class Exchange {
   readonly #lines: readonly string[];
   #unwritten: Uint8Array;
 
-  constructor(resources: NodeResources, jsonBytes: number) {
+  constructor(
+    resources: NodeResources,
+    jsonBytes: number,
+    Writer: new (options: JsonWriterOptions) => FormatWriter =
+      json.UnaryJsonWriter,
+  ) {
     const { root } = library.protobufjs().parse(SCHEMA);
     const method = root.resolveAll().lookupService("Texts").methods["Get"]!;
     // Each line takes three more bytes for its quotes and its comma.
@@ -52,7 +58,7 @@ class Exchange {
       sendBody: (_, data) => this.chunks.push(data as Uint8Array),
     };
     const options = { method, sender, isHttp1: true } as JsonWriterOptions;
-    this.writer = new json.UnaryJsonWriter(options);
+    this.writer = new Writer(options);
   }
 
   /** Writes the next piece of the message. Returns false if that was the last. */
@@ -66,7 +72,7 @@ class Exchange {
   finish(): number {
     while (this.step());
     assertEquals(this.writer.end(OK), "complete");
-    this.writer.release();
+    this.writer.release?.();
     const { lines } = JSON.parse(Buffer.concat(this.chunks).toString());
     assertEquals(lines, this.#lines);
     return this.chunks.length;
@@ -120,5 +126,31 @@ needs(
     const sent = new Exchange(resources, LIMITS.gatewayChunkBytesMax + MIB);
     while (sent.step());
     assertEquals(sent.writer.end(UNAVAILABLE), "cutOff");
+  },
+);
+
+needs(
+  ["env"],
+  "json response: an error of a stream has its own line, or cuts off a line that was begun",
+  () => {
+    const streamOf = (bytes: number) =>
+      new Exchange(new NodeResources(), bytes, json.StreamedJsonWriter);
+    const fieldsOfLines = ({ chunks }: Exchange) =>
+      Buffer.concat(chunks).toString().trimEnd().split("\n")
+        .flatMap((line) => Object.keys(JSON.parse(line)));
+
+    const unsent = streamOf(MIB);
+    unsent.step();
+    assertEquals(unsent.writer.end(UNAVAILABLE), "complete");
+    assertEquals(fieldsOfLines(unsent), ["error"]);
+
+    const whole = streamOf(9 * MIB);
+    while (whole.step());
+    assertEquals(whole.writer.end(UNAVAILABLE), "complete");
+    assertEquals(fieldsOfLines(whole), ["result", "error"]);
+
+    const begun = streamOf(9 * MIB);
+    while (begun.chunks.length === 0) begun.step();
+    assertEquals(begun.writer.end(UNAVAILABLE), "cutOff");
   },
 );
