@@ -64,6 +64,20 @@ export function fateOf(job: FailedJob): Fate {
   return { type: job.run.mayHaveCompleted ? "askThenWait" : "wait", kind };
 }
 
+/**
+ * Returns the value that a handler has thrown, unless {@linkcode fateOf} can't inspect it, as with
+ * a revoked proxy. An ordinary error then takes its place, so that the job still gets a fate.
+ */
+export function inspectable(thrown: unknown): unknown {
+  try {
+    failureKindOf(thrown);
+    fateOfFault(thrown);
+    return thrown;
+  } catch {
+    return new Error("The handler threw a value that can't be inspected");
+  }
+}
+
 function kindOfFailure({ run, error }: FailedJob): FailureKind {
   // The job has exceeded its own time limit. The kind "timeout" is for calls of the store.
   if (run.timeout !== null) return "fault";

@@ -40,7 +40,7 @@ import {
   type StoreWaits,
 } from "./handler_run.ts";
 import { runIsolated } from "./isolation.ts";
-import { fateOf } from "./job_fate.ts";
+import { fateOf, inspectable } from "./job_fate.ts";
 import { JobCounts, type JobState } from "./job_state.ts";
 import { type Finish, Finishes } from "./listener_finishes.ts";
 import type { ListenerLease } from "./listener_lease.ts";
@@ -451,7 +451,8 @@ export class ListenerSession {
     try {
       try {
         await (tracing?.process({ ...delivered, queue }, execute) ?? execute());
-      } catch (error) {
+      } catch (thrown) {
+        const error = inspectable(thrown);
         // The tracer can throw, too. That must not cost an unstarted job one of its retries.
         if (end.type !== "unstarted") end = { type: "threw", error };
         if (!(error instanceof RetryAfterError)) onHandlerError(error, message);
@@ -461,7 +462,7 @@ export class ListenerSession {
         await held.session.#keepTurn();
       }
     } finally {
-      // A handler can throw any value, so even a look at its error can throw.
+      // Whatever has gone wrong, the job must not keep its credit.
       onHandlerEnd(held);
     }
   }

@@ -35,6 +35,7 @@ class FakeQueue {
   /** The ids in each transaction that completes messages, whether it is accepted or not. */
   readonly requests: string[][] = [];
   readonly completed: string[] = [];
+  readonly failed: string[] = [];
   /** The ids whose finish gets MESSAGE_NOT_HELD. */
   readonly lost = new Set<string>();
   timeLimitMs = 0;
@@ -64,6 +65,9 @@ class FakeQueue {
           return { id, error: { code: "MESSAGE_NOT_HELD" } };
         }
         this.completed.push(...ids);
+        for (const { finish } of transact.then) {
+          if (finish?.errors.length) this.failed.push(finish.id);
+        }
         const results = transact.then.filter((one) => "get" in one && one.get)
           .map(() => ({ get: {} }));
         return { id, transact: { succeeded: true, results } };
@@ -173,25 +177,15 @@ const UNREADABLE: Record<string, (failure: Error) => unknown> = {
 };
 
 for (const [part, unreadable] of Object.entries(UNREADABLE)) {
-  test(`a job frees its credit even if reading ${part} of its error throws`, async () => {
-    const failure = new Error("unreadable");
-    const ignoreFailure = (event: PromiseRejectionEvent) => {
-      if (event.reason === failure) event.preventDefault();
-    };
-    using cleanup = new DisposableStack();
-    addEventListener("unhandledrejection", ignoreFailure);
-    cleanup.defer(() =>
-      removeEventListener("unhandledrejection", ignoreFailure)
-    );
+  test(`a job fails as usual even if reading ${part} of its error throws`, async () => {
     const queue = new FakeQueue(["first", "second"]);
     using node = await serveFake(queue.serve);
     await using kv = await connect(node.address);
-    // Closing the client ends the listener. `stop` would wait for the first job.
-    await kv.queue("mail").listen(({ id }) => {
-      if (id === "first") throw unreadable(failure);
+    await using _ = await kv.queue("mail").listen(({ id }) => {
+      if (id === "first") throw unreadable(new Error("unreadable"));
     }, { prefetch: 1, onError() {} });
     await eventually("a finish", () => queue.completed.length > 0);
-    assertEquals(queue.completed, ["second"]);
+    assertEquals([queue.failed, queue.completed], [["first"], ["second"]]);
   });
 }
 
