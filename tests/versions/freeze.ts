@@ -62,7 +62,24 @@ async function fill(
   await kv.indexes.create({ prefix: "user/", name: "email", unique: true });
   await kv.put("user/1", '{"email":"a@b.c"}');
   await kv.put("fare/1", "200");
+  await fillScores(kv);
   await fillQueues(kv, stack);
+}
+
+/**
+ * Adds an index with a descending field, and deletes through it. That puts the bounds `$gt` and
+ * `$lte` into a log entry. The scores 1 and 4 remain.
+ */
+async function fillScores(kv: Keyspace) {
+  const scores = scoresOf(kv);
+  for (const score of [1, 2, 3, 4]) await scores.put(`${score}`, { score });
+  await scores.by("best").delete({ range: { gt: 1, lte: 3 } });
+}
+
+function scoresOf(kv: Keyspace) {
+  return kv.collection("score/", unchecked<{ score: number }>(), {
+    indexes: { best: { fields: ["-score"] } },
+  });
 }
 
 /** Adds a message in each state, a kept id and a schedule. */
@@ -141,6 +158,7 @@ async function fillCluster(
   await users.grantRole("ann", "reader");
   await admin.databases.split("events", { shards: 3 });
   await admin.databases.setShardsMax("events", 8);
+  await admin.databases.setReplicas("events", 5);
   for (const prefix of OWNERS) {
     await events.put(`${prefix}late`, "after the split");
   }
@@ -196,6 +214,7 @@ async function makeReplayableCalls(events: Client): Promise<void> {
       equals: ["a@b.c"],
     }),
   );
+  await scoresOf(kv).by("best").count({ range: { gt: 1, lte: 4 } });
   await Array.fromAsync(events.list());
   await events.count();
   await events.databases.list();
