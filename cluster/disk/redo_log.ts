@@ -2,12 +2,11 @@
  * The statements of an open SQLite transaction, in memory. SQLite rolls a transaction back if the
  * disk has no space for its pages, while the store still refers to its rows. Running the statements
  * again restores the transaction, and the commit can wait for space: the journal has all
- * acknowledged writes.
+ * acknowledged writes. Each restart of the write-ahead log restores a transaction in the same way
+ * (`wal.ts`).
  *
  * @module
  */
-
-import { joinBytes } from "../../base/encoding/bytes.ts";
 
 type ColumnValue = number | string | Uint8Array;
 
@@ -53,6 +52,8 @@ export class RedoLog {
    */
   readonly #chunks: Uint8Array[] = [];
   #blobBytes = 0;
+  /** The most bytes that the blobs of one statement have. */
+  #stepBytesMax = 0;
 
   get bytes(): number {
     return this.#blobBytes + this.#steps.length * STATEMENT_BYTES;
@@ -67,28 +68,48 @@ export class RedoLog {
     return {
       run: (...values) => {
         statement.run(...values);
+        const bytesBefore = this.#blobBytes;
         const copies = values.map((value) => this.#save(value));
         this.#steps.push({ statement, values: copies });
+        const stepBytes = this.#blobBytes - bytesBefore;
+        this.#stepBytesMax = Math.max(this.#stepBytesMax, stepBytes);
       },
     };
   }
 
   /** Runs all statements again, in a new transaction. */
   replay(): void {
-    const blobs = joinBytes(this.#chunks);
-    const load = (value: LoggedValue) =>
-      typeof value === "object" ? blobs.slice(value.start, value.end) : value;
+    // SQLite copies the values of a statement, so all statements can use the same memory.
+    const buffer = new Uint8Array(this.#stepBytesMax);
     for (const { statement, values } of this.#steps) {
-      statement.run(...values.map(load));
+      let at = 0;
+      statement.run(...values.map((value) => {
+        if (typeof value !== "object") return value;
+        const blob = buffer.subarray(at, at + value.end - value.start);
+        this.#read(value.start, blob);
+        at += blob.length;
+        return blob;
+      }));
     }
   }
 
   /** Call when the transaction has been committed or discarded. */
   clear(): void {
     this.#steps = [];
-    this.#blobBytes = 0;
+    this.#blobBytes = this.#stepBytesMax = 0;
     for (const chunk of this.#chunks.splice(0)) {
       if (freeChunks.length < BYTES_MAX / CHUNK_BYTES) freeChunks.push(chunk);
+    }
+  }
+
+  /** Fills `target` with the bytes of the chunks from `start` on. */
+  #read(start: number, target: Uint8Array): void {
+    for (let at = 0; at < target.length;) {
+      const chunk = this.#chunks[Math.floor((start + at) / CHUNK_BYTES)]!;
+      const offset = (start + at) % CHUNK_BYTES;
+      const part = chunk.subarray(offset, offset + target.length - at);
+      target.set(part, at);
+      at += part.length;
     }
   }
 
