@@ -9,6 +9,11 @@ import { ROOT } from "../harness/needs.ts";
 type Put = (key: string, value: Uint8Array) => Promise<unknown>;
 
 const WRITERS = 4;
+/**
+ * How much each measurement writes. The pool of buffers grows whenever more messages than before
+ * are on their way at once. With little data, that growth would decide the result by chance.
+ */
+const MEASURED_BYTES = 96 * MIB;
 
 clusterTest(
   "allocations: a leader allocates a large value at most four times, and stores it intact",
@@ -44,7 +49,8 @@ clusterTest(
 
     // The first writes fill the buffers that the journal and the redo log keep.
     await write(apis.pipeline!, MIB, 12);
-    for (const [bytes, count] of [[64 * KIB, 96], [1500 * KIB, 16]] as const) {
+    for (const bytes of [64 * KIB, 1500 * KIB]) {
+      const count = Math.ceil(MEASURED_BYTES / bytes);
       for (const [api, put] of Object.entries(apis)) {
         await write(put, bytes, WRITERS);
         await allocatedBytes();
