@@ -42,9 +42,9 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/client/single_arguments_integration_test.ts",
     what: "an object as the id of a record deletes the whole collection",
     file: "client/collections/collection.ts",
-    find: "this.raw.delete(key, options)",
+    find: "checkKeyToDelete(key, options);",
     replace:
-      'this.raw[typeof key === "string" ? "delete" : "deleteRange"](key, options)',
+      'if (typeof key !== "string") return await this.raw.deleteRange(key, options);',
   },
   {
     name: "id-selects-all-messages",
