@@ -76,9 +76,23 @@ export function encodeValue(json: unknown): string | null {
   }
 }
 
+/**
+ * Up to this length, a string is inverted character by character. Allocating arrays for the bounds
+ * of a query made a page of 20 records take 10 % more CPU time. For a long string, the arrays are
+ * better, because each appended character takes an object of its own.
+ */
+const APPENDED_BYTES_MAX = 32;
+
 /** Inverts all bits. For an encoded value, the result is its encoding in a descending field. */
 export function invertBytes(bytes: string): string {
-  return toLatin1(fromLatin1(bytes).map((byte) => byte ^ 0xff));
+  if (bytes.length > APPENDED_BYTES_MAX) {
+    return toLatin1(fromLatin1(bytes).map((byte) => byte ^ 0xff));
+  }
+  let inverted = "";
+  for (let at = 0; at < bytes.length; at++) {
+    inverted += String.fromCharCode(bytes.charCodeAt(at) ^ 0xff);
+  }
+  return inverted;
 }
 
 /** The offset after the encoded value that begins at `start`, in a field of either direction. */
