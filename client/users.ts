@@ -30,7 +30,7 @@ export interface Permission {
   readonly access: Access;
   /** The first key. */
   readonly start: Uint8Array;
-  /** Exclusive; missing if there is no upper bound, as in any range. */
+  /** The first key after the range. It is missing if the range has no upper bound. */
   readonly end?: Uint8Array;
   /** The database with the keys. */
   readonly database: string;

@@ -115,7 +115,7 @@ export class Scan {
     return keys < PAGE_KEYS ? "done" : "scanning";
   }
 
-  /** Returns false if there is no room for the match. */
+  /** Adds a record to the matches. Returns false if that would exceed the scan's limits. */
   #keep(entry: Entry): boolean {
     const bytes = this.#foundBytes + entry.keyBytes.length + entry.value.length;
     if (this.#found.length === MATCHES_MAX || bytes > MATCHES_BYTES_MAX) {

@@ -80,7 +80,7 @@ export interface SessionOptions {
   readonly onClusterError: (error: unknown) => void;
 }
 
-/** A job: a message that the store has handed to a listener, and what has become of it there. */
+/** A job: a message that the store has handed to a listener, with its state in that listener. */
 export class HeldJob {
   readonly message: api.QueueMessage;
   readonly source: MessageSource;

@@ -78,8 +78,8 @@ type PendingFields = Pick<
  * An operation, from its call until its promise is settled. All times are by `performance.now()`.
  *
  * It waits in the send queue (`send_queue.ts`), is in flight, and returns to that queue if the
- * attempt fails. `settled` is no further stage: a timeout or an abort settles the operation
- * wherever it is.
+ * attempt fails. `settled` is independent of these stages, because a timeout or an abort can settle
+ * the operation in any of them.
  *
  * This is a class for the sake of garbage collection. When many objects of one literal have lived
  * for a while, V8 allocates the next ones in the old generation, where each would keep everything

@@ -1,6 +1,6 @@
 /**
  * Work that waits for the disk several times, without blocking the thread: creating, replacing and
- * deleting the files of replicas. Such work is a generator, which yields what it waits for:
+ * deleting the files of replicas. Such work is a generator, which yields at each wait for the disk:
  *
  * ```text
  *   write a file ─▶ yield its sync ─▶ rename it ─▶ yield the sync of the directory ─▶ use it

@@ -34,7 +34,8 @@ export interface Draft {
   commit(): void;
   /**
    * Commits and closes the draft, and durably makes it the file of this node's replica of a group.
-   * A crash leaves either the whole draft there, or what was there before. Returns that file.
+   * After a crash, the replica has either the whole draft or its previous state. Returns the new
+   * file.
    *
    * If the replica has an open file, that file must be frozen (`ReplicaStorage.freeze`). It stays
    * readable without a name, and must be closed in the step in which this work ends.

@@ -1,6 +1,6 @@
 /**
  * How much room a node's disk has, as one ordered value. As the free space shrinks, the node goes
- * through these levels. What it does at one level, it also does at all later levels.
+ * through these levels. Each action in the table also applies at all later levels.
  *
  * | Level              | The node                                                               |
  * | ------------------ | ---------------------------------------------------------------------- |

@@ -45,7 +45,7 @@ export interface SpareSegmentsOptions {
   readonly withSpace: (write: () => void) => void;
   /**
    * Called when a sync has ended in the background. Run `resume`, which throws if the disk has
-   * failed. Then retry what has waited, and call {@linkcode SpareSegments.startChores}.
+   * failed. Then retry the waiting work, and call {@linkcode SpareSegments.startChores}.
    */
   readonly onSynced: (resume: () => void) => void;
 }

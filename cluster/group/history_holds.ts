@@ -90,8 +90,8 @@ export class HistoryHolds {
   }
 
   /**
-   * Lets the leader compact for `OVERRIDE_MS` as if there were no holds. Call it for as long as
-   * this replica is short of space, on its disk or in its quota of bytes.
+   * Makes the leader ignore all holds when it compacts, for the next `OVERRIDE_MS`. Call this
+   * method repeatedly while the replica is short of space, on its disk or in its quota of bytes.
    */
   override(): void {
     if (this.areOverridden) return;

@@ -13,7 +13,7 @@
  *   5. the changes and the reads, in order
  * ```
  *
- * In step 2, an operation changes nothing. It "announces" what it will write and return, with the
+ * In step 2, an operation changes nothing. It declares its writes and its results with the
  * methods `announce…` and `select…`, and returns a function that does this work in step 5.
  * `store/operations/table.ts` drives the steps.
  *

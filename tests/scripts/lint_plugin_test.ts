@@ -11,7 +11,7 @@ function reported(rule: string, code: string): string[] {
     .map(({ range }) => code.slice(...range));
 }
 
-/** Code of this many lines. `BODY` in the template stands for all lines but the first and last. */
+/** Replaces `BODY` in the template with statements, so that the code has this many lines. */
 function withLines(template: string, lines: number): string {
   return template.replace("BODY", `\n${"  step();\n".repeat(lines - 2)}`);
 }

@@ -27,7 +27,7 @@ function expectedOf(range: RangeBounds<string>): string[] | "inverted" {
   );
 }
 
-Deno.test("bounds of keys: each pair selects what it names, and nothing beyond the prefix", () => {
+Deno.test("bounds of keys: each pair selects the keys between its bounds, and none outside the prefix", () => {
   for (const prefix of ["", "p/"]) {
     const outside = prefix === "" ? [] : ["p", "p.", "p0", "q"];
     const stored = [...KEYS.map((key) => prefix + key), ...outside];
