@@ -8,7 +8,11 @@
 
 import { has } from "./needs.ts";
 
-const FIRST_PORT = 10_000;
+/**
+ * Above 10080, the highest port to which `fetch` and browsers refuse to connect (Fetch Standard,
+ * "Port blocking"). A node on that port would never answer a test's request for its health.
+ */
+const FIRST_PORT = 10_200;
 const BLOCKS = 110;
 const BLOCK_PORTS = 200;
 
