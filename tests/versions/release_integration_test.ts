@@ -1,11 +1,11 @@
 /**
- * This code reads what dkv 0.3.0 wrote: the data directory of a killed node, a backup, a directory
- * of `backup --follow`, and the calls of its client library. `freeze.ts` made these files. If a
- * test here fails, a format has changed: keep reading the old format. Only the files of a release
- * that isn't published yet may be written again.
+ * This code reads what each release of dkv wrote: the data directory of a killed node, a backup, a
+ * directory of `backup --follow`, and the calls of its client library. `freeze.ts` made these
+ * files. If a test here fails, a format has changed: keep reading the old format. Only the files of
+ * a release that isn't published yet may be written again.
  *
- * All files have the same state. The database `events` was created with one shard and split into
- * three. Each of its shard keys, and `ann/` in `default`, has one of each kind of state.
+ * The files of one folder have the same state. The database `events` was created with one shard and
+ * split into three. Each of its shard keys, and `ann/` in `default`, has one of each kind of state.
  */
 
 import { assertEquals, assertGreater, assertMatch } from "@std/assert";
@@ -32,7 +32,31 @@ import {
   unpackDirectory,
 } from "./frozen.ts";
 
-const FOLDER = `${ROOT}tests/versions/0.3.0`;
+/** A folder of `tests/versions/`, with the kinds of state that only some folders have. */
+interface Sample {
+  readonly folder: string;
+  /** Has keys that were deleted in batches. */
+  readonly hasDeletes?: boolean;
+  /** Has the cursors of a named migration, which a restore drops. */
+  readonly hasCursors?: boolean;
+  /** Has a descending index, a delete with `gt` and `lte`, and a changed number of replicas. */
+  readonly hasVersion14?: boolean;
+}
+
+const RELEASES: readonly Sample[] = [
+  { folder: "0.3.0" },
+  { folder: "0.4.0", hasDeletes: true, hasVersion14: true },
+];
+
+/**
+ * These folders have only backups. Each was written by `freeze.ts` with the code of the commit that
+ * it is named after, and must never be written again.
+ */
+const COMMITS: readonly Sample[] = [
+  { folder: "74f4e740", hasDeletes: true, hasCursors: true },
+  { folder: "dd269cc9", hasCursors: true },
+];
+
 const PATIENT = { timeoutMs: 30_000 };
 const EVENTS = { ...PATIENT, database: "events" };
 const OWNERS = ["ann/", "bob/", "eve/", "joe/", "kim/"];
@@ -55,8 +79,9 @@ async function checkShardKey(root: Client, prefix: string): Promise<void> {
   assertEquals((await kv.election("chair").leader())?.text(), "ann");
   // The store rebuilds an index that has an older format.
   await eventually(
-    "the index",
-    async () => (await kv.indexes.list())[0]?.state === "ready",
+    "the indexes",
+    async () =>
+      (await kv.indexes.list()).every(({ state }) => state === "ready"),
   );
   const records = new LowLevel(kv).indexes.query({
     prefix: "user/",
@@ -88,7 +113,26 @@ async function checkQueues(kv: Keyspace): Promise<void> {
   assertEquals((await kv.queue("scans").get("running"))?.text(), "running");
 }
 
-async function checkState(cluster: TestCluster): Promise<void> {
+/** The descending index has its order, and the delete through it has kept to its bounds. */
+async function checkScores(kv: Keyspace): Promise<void> {
+  const records = new LowLevel(kv).indexes.query({
+    prefix: "score/",
+    name: "best",
+  });
+  assertEquals(
+    await Array.fromAsync(records, ({ key }) => key),
+    ["score/4", "score/1"],
+  );
+}
+
+async function checkVersion14(root: Client, events: Client): Promise<void> {
+  await checkScores(root.prefix("ann/"));
+  for (const prefix of OWNERS) await checkScores(events.prefix(prefix));
+  const { databases } = await root.databases.list();
+  assertEquals(databases.find(({ name }) => name === "events")?.replicas, 5);
+}
+
+async function checkState(cluster: TestCluster, sample: Sample): Promise<void> {
   await using root = await connect(cluster.addresses, PATIENT);
   await using events = await connect(cluster.addresses, EVENTS);
   await Promise.all([
@@ -100,7 +144,10 @@ async function checkState(cluster: TestCluster): Promise<void> {
     late.map((entry) => entry?.text()),
     OWNERS.map(() => "after the split"),
   );
-  assertEquals(await events.count(), 7 * OWNERS.length + 1);
+  const keysPerOwner = sample.hasVersion14 ? 9 : 7;
+  assertEquals(await events.count(), keysPerOwner * OWNERS.length + 1);
+  if (sample.hasVersion14) await checkVersion14(root, events);
+  if (sample.hasDeletes) await checkDeletes(cluster);
   const declared = await events.tenants.indexes.list();
   assertEquals(declared.map(({ name }) => name), ["email"]);
   const welcomes = events.tenants.queue("welcome").of("ann");
@@ -155,10 +202,16 @@ function outcomeOf(body: Buffer, messages: object[]): string[] {
   return text.match(/grpc-status: ?\d+|"code":"\w+"/g) ?? [];
 }
 
-/** Sends the recorded calls again. Each must end as it did then. */
-async function replayCalls(cluster: TestCluster): Promise<void> {
+function callsOf({ folder }: Sample): RecordedCall[] {
+  return readPacked(`${ROOT}tests/versions/${folder}/calls.json.br`);
+}
+
+/** Sends recorded calls again. Each must end as it did then. */
+async function replayCalls(
+  cluster: TestCluster,
+  calls: readonly RecordedCall[],
+): Promise<void> {
   const decode = await bodyDecoder();
-  const calls = readPacked<RecordedCall[]>(`${FOLDER}/calls.json.br`);
   for (const { path, headers, request, response, isReplayable } of calls) {
     if (!isReplayable) continue;
     const body = Buffer.from(request.base64, "base64");
@@ -173,80 +226,78 @@ async function replayCalls(cluster: TestCluster): Promise<void> {
   }
 }
 
-/**
- * A folder that is named after a commit was written by `freeze.ts` with the code of that commit,
- * and must never be written again.
- */
-const BACKUPS = ["0.3.0", "74f4e740", "dd269cc9"]
-  .flatMap((folder) => [`${folder}/all.backup`, `${folder}/followed`]);
+/** The replayed calls have written what they wrote then. */
+async function checkReplayed(cluster: TestCluster): Promise<void> {
+  await using events = await connect(cluster.addresses, EVENTS);
+  const kv = events.prefix("bob/");
+  const written = await Array.fromAsync(
+    kv.list({ prefix: "new/" }),
+    (entry) => `${entry.key} ${entry.text()}`,
+  );
+  assertEquals(written, [
+    "new/copy bob/",
+    "new/count 5",
+    "new/log line",
+    "new/put value",
+  ]);
+  assertEquals(await kv.getMany(["late", "user/2"]), [null, null]);
+  assertEquals((await kv.queue("new").get("job"))?.priority, 3);
+  // The history from before the splits is there, too.
+  const { createRevision: revision } = (await kv.get("key"))!;
+  assertEquals((await kv.get("key", { revision }))?.text(), "old");
+}
 
-for (const file of BACKUPS) {
-  clusterTest(
-    `versions: ${file} restores`,
-    ONE_NODE,
-    async (cluster) => {
+for (const sample of [...RELEASES, ...COMMITS]) {
+  for (const name of ["all.backup", "followed"]) {
+    const file = `${sample.folder}/${name}`;
+    clusterTest(`versions: ${file} restores`, ONE_NODE, async (cluster) => {
       const { code, err } = await new CommandLine(cluster).run(
         `restore '${ROOT}tests/versions/${file}'`,
       );
       assertEquals(code, 0, err);
-      // The files of these commits have the cursors of a named migration.
-      if (!file.startsWith("0.3.0")) {
+      if (sample.hasCursors) {
         assertMatch(err, /^warning: .*dropped the cursors .*\("cents"\).*\n$/);
       }
       await checkNoCursors(cluster);
-      await checkState(cluster);
-      if (file.startsWith("74f4e740")) await checkDeletes(cluster);
+      await checkState(cluster, sample);
+    });
+  }
+}
+
+for (const sample of RELEASES) {
+  const release = sample.folder;
+  clusterTest(
+    `versions: a node starts from a directory of ${release}, and serves its client library`,
+    ONE_NODE,
+    async (cluster) => {
+      await cluster.stop("node1");
+      Deno.removeSync(cluster.dataDir("node1"), { recursive: true });
+      unpackDirectory(release, cluster.dataDir("node1"));
+      await cluster.restart("node1");
+      await cluster.ready("node1");
+      await checkState(cluster, sample);
+      await replayCalls(cluster, callsOf(sample));
+      await checkReplayed(cluster);
+    },
+  );
+
+  needs(
+    CLUSTER_NEEDS,
+    `versions: kvstore.proto reads the messages of ${release} as that release did`,
+    async () => {
+      const decode = await bodyDecoder();
+      const calls = callsOf(sample);
+      assertGreater(calls.length, 0);
+      for (const call of calls) {
+        for (const side of ["request", "response"] as const) {
+          const { base64, messages } = call[side];
+          assertEquals(
+            decode(call.path, side, Buffer.from(base64, "base64")),
+            messages,
+            call.path,
+          );
+        }
+      }
     },
   );
 }
-
-clusterTest(
-  "versions: a node starts from a directory of 0.3.0, and serves the client library of 0.3.0",
-  ONE_NODE,
-  async (cluster) => {
-    await cluster.stop("node1");
-    Deno.removeSync(cluster.dataDir("node1"), { recursive: true });
-    unpackDirectory("0.3.0", cluster.dataDir("node1"));
-    await cluster.restart("node1");
-    await cluster.ready("node1");
-    await checkState(cluster);
-    await replayCalls(cluster);
-    await using events = await connect(cluster.addresses, EVENTS);
-    const kv = events.prefix("bob/");
-    const written = await Array.fromAsync(
-      kv.list({ prefix: "new/" }),
-      (entry) => `${entry.key} ${entry.text()}`,
-    );
-    assertEquals(written, [
-      "new/copy bob/",
-      "new/count 5",
-      "new/log line",
-      "new/put value",
-    ]);
-    assertEquals(await kv.getMany(["late", "user/2"]), [null, null]);
-    assertEquals((await kv.queue("new").get("job"))?.priority, 3);
-    // The history from before the splits is there, too.
-    const { createRevision: revision } = (await kv.get("key"))!;
-    assertEquals((await kv.get("key", { revision }))?.text(), "old");
-  },
-);
-
-needs(
-  CLUSTER_NEEDS,
-  "versions: kvstore.proto reads the messages of 0.3.0 as that release did",
-  async () => {
-    const decode = await bodyDecoder();
-    const calls = readPacked<RecordedCall[]>(`${FOLDER}/calls.json.br`);
-    assertGreater(calls.length, 0);
-    for (const call of calls) {
-      for (const side of ["request", "response"] as const) {
-        const { base64, messages } = call[side];
-        assertEquals(
-          decode(call.path, side, Buffer.from(base64, "base64")),
-          messages,
-          call.path,
-        );
-      }
-    }
-  },
-);
