@@ -1,6 +1,7 @@
 /**
  * The server as the client of grpc-js sees it. Clients in other languages are in
- * `foreign_clients_test.ts`. The clock of both sides stands still unless a test advances it.
+ * `../grpc/foreign_clients_e2e_test.ts`. The clock of both sides stands still unless a test
+ * advances it.
  */
 
 import type * as Grpc from "@grpc/grpc-js";
