@@ -7,7 +7,11 @@ import { LIMITS, MIB } from "../../../base/limits.ts";
 import { NodeResources } from "../../../base/resources/resources.ts";
 import type { Sender } from "../../../service/server/call.ts";
 import type { JsonWriterOptions } from "../../../service/server/json_response.ts";
-import type { FormatWriter } from "../../../service/server/translated_response.ts";
+import {
+  type FormatWriter,
+  TranslatedResponse,
+  type TranslatedResponseOptions,
+} from "../../../service/server/translated_response.ts";
 import { imported, needs } from "../../harness/needs.ts";
 import { prefixed } from "../../harness/raw_http2.ts";
 
@@ -108,6 +112,21 @@ needs(
     assertGreater(holding.length, 0);
     assertLess(holding.length * writtenBytes, resources.heldBytes.limit);
     for (const exchange of all) exchange.finish();
+    assertEquals(resources.unsentBytes.used, 0);
+  },
+);
+
+needs(
+  ["env"],
+  "json response: a call that is cancelled gives back what it holds",
+  () => {
+    const resources = new NodeResources();
+    const exchange = new Exchange(resources, MIB);
+    while (exchange.step());
+    assertGreater(resources.heldBytes.used, 0);
+    const sender = { output: resources.newOutput() };
+    const options = { writer: exchange.writer, sender };
+    new TranslatedResponse(options as TranslatedResponseOptions).stop();
     assertEquals(resources.unsentBytes.used, 0);
   },
 );
