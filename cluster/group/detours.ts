@@ -107,6 +107,6 @@ export class Detours {
   }
 
   #reaches(member: MemberId): boolean {
-    return this.#options.outputs.isReachable?.(member) ?? true;
+    return this.#options.outputs.isReachable(member);
   }
 }

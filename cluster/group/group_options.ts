@@ -68,10 +68,8 @@ export interface GroupOutputs {
     meta: SnapshotMeta,
     onInstalled: (loader: StoreLoader) => void,
   ): void;
-  /**
-   * True if this node is connected to the node of a member. If absent, the group never quiesces.
-   */
-  isReachable?(member: MemberId): boolean;
+  /** True if this node is connected to the node of a member. */
+  isReachable(member: MemberId): boolean;
   /**
    * Called before a quiescent replica is used. If its node has stopped its ticks, they must resume.
    */
@@ -126,6 +124,8 @@ export interface GroupOptions {
   settings: Settings;
   /** True if this replica should be the first leader of its group; see `early_campaign.ts`. */
   isFirstFounder?: boolean;
+  /** True if the group may stop its heartbeats while it is idle; see `quiescence.ts`. */
+  quiesces?: boolean;
   /** The seed for the random election timeouts. */
   seed: number;
   /**

@@ -41,6 +41,8 @@ const ROUTINE: ReadonlySet<Message["type"]> = new Set([
 
 export interface QuiescenceOptions {
   readonly member: MemberId;
+  /** As in `GroupOptions`. */
+  readonly quiesces?: boolean;
   readonly core: Pick<
     ReplicaStatus,
     | "role"
@@ -101,7 +103,7 @@ export class Quiescence {
   #isConnected(): boolean {
     const { member, core: { leader, configuration } } = this.#options;
     const reaches = (id: MemberId) =>
-      id === member || this.#options.outputs.isReachable?.(id) === true;
+      id === member || this.#options.outputs.isReachable(id);
     if (leader === member) return hasQuorum(configuration, reaches);
     return leader !== null && reaches(leader);
   }
@@ -148,17 +150,16 @@ export class Quiescence {
    * soon campaigns, which wakes the leader.
    */
   requested({ from, term, index }: Message & { type: "sleep" }): void {
-    const { core } = this.#options;
-    this.#isQuiescent = from === core.leader && term === core.term &&
+    const { core, quiesces = false } = this.#options;
+    this.#isQuiescent = quiesces && from === core.leader &&
+      term === core.term &&
       index === core.lastIndex && this.#hasNothingPending &&
       this.#isConnected();
   }
 
   /** True if the leader has nothing left to do, and every running follower has the whole log. */
   #mayBegin(): boolean {
-    if (this.#idleTicks < IDLE_TICKS || !this.#options.outputs.isReachable) {
-      return false;
-    }
+    if (this.#idleTicks < IDLE_TICKS || !this.#options.quiesces) return false;
     const { core, store, member, stateCheck, leadership } = this.#options;
     const { configuration, lastIndex } = core;
     // A quiescent group exchanges no hashes of its state, so a replica with wrong data would go
@@ -168,7 +169,7 @@ export class Quiescence {
       stateCheck.hasCompared(id, lastIndex);
     // A silent follower on a connected node may be unable to reach this leader. That follower
     // would campaign, and without heartbeats, the other followers would soon vote for it.
-    const isDown = (id: MemberId) => !this.#options.outputs.isReachable?.(id);
+    const isDown = (id: MemberId) => !this.#options.outputs.isReachable(id);
     return !isJoint(configuration) && this.#hasNothingPending &&
       store().timers.dueLogMs === Infinity && !leadership.needsTransferee &&
       [...core.progress()].every(([id, { isActive, match }]) =>

@@ -479,7 +479,7 @@ export class HostedReplica {
   }
 
   #outputs(options: HostedReplicaOptions, links: ReplicaLinks): GroupOutputs {
-    const { id, database, tuning, logger } = options;
+    const { id, database, logger } = options;
     const { children, environment, settings, send } = links;
     return {
       ...links.outputs,
@@ -496,10 +496,7 @@ export class HostedReplica {
       standbyIndex: () => children().standbyIndex(this),
       unfitReason: (role) =>
         links.outputs.unfitReason(role) ?? this.#unfitReason(links),
-      ...tuning.quiesces && {
-        isReachable: (member: MemberId) =>
-          links.isConnected(nodeOfMember(member)),
-      },
+      isReachable: (member) => links.isConnected(nodeOfMember(member)),
       sendSnapshot: (to) => this.#sendSnapshot(to, { links, logger }),
       installSnapshot: (meta, onInstalled) =>
         runDiskSteps(this.incoming.install(meta, onInstalled), {

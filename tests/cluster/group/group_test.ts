@@ -120,6 +120,7 @@ class World {
         disk: disks[at]!,
         settings: { ...defaultSettings(), ...settings },
         largeEntries,
+        quiesces: mayQuiesce,
         seed: at + 1,
         origin: at + 1,
         clusterId: "c",
@@ -135,9 +136,7 @@ class World {
             else jobs.push(step);
             return jobs === null;
           },
-          ...mayQuiesce && {
-            isReachable: (other: MemberId) => !this.dead.has(other),
-          },
+          isReachable: (other) => !this.dead.has(other),
           sendSnapshot: (to) => this.snapshots.push({ from: member, to }),
           refused: (_, reason) => this.refusals.push(reason),
           diskRoom: () => this.#roomOf(member),

@@ -51,6 +51,7 @@ export function testOutputs(
     timeZones: () => BUILT_IN_ZONES,
     sendSnapshot: () => {},
     installSnapshot: (_, onInstalled) => onInstalled(new StoreLoader()),
+    isReachable: () => true,
     timed: () => {},
     usersChanged: () => {},
     catalogueChanged: () => {},
