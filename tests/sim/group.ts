@@ -259,7 +259,7 @@ export class SimGroup {
   opened(replica: SimReplica): void {
     const { disk, machine, member } = replica;
     must(
-      disk.file !== undefined || !this.#active.has(member),
+      !disk.isNew || !this.#active.has(member),
       "a replica never returns without its data",
       () => `${member} of ${this.id} has lost its votes`,
     );

@@ -100,7 +100,7 @@ function hasSplit(machine: Machine, child: GroupId): boolean {
 
 /** True if the node's replica of a new shard began with data, and so not by a snapshot. */
 function wasCopied(cluster: Cluster, machine: Machine, id: GroupId): boolean {
-  return cluster.groups.get(id)!.on(machine).disk.file !== undefined;
+  return !cluster.groups.get(id)!.on(machine).disk.isNew;
 }
 
 Deno.test("splits: each node copies its own replica, and the leader leads both shards without waiting for a tick", () => {
