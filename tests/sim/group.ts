@@ -271,7 +271,7 @@ export class SimGroup {
     if (!this.#active.has(member) && this.#copiesWrongData(member)) {
       this.states.diverge(member);
     }
-    if (!disk.file && machine.backup) machine.backup.isOutdated = true;
+    if (disk.isNew && machine.backup) machine.backup.isOutdated = true;
     disk.onAppend = (entry, before) => {
       this.moments.appended(entry);
       this.#logs.appended(replica, entry, before);
