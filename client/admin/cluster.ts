@@ -189,7 +189,7 @@ export class ClusterAdmin {
     );
     if (sort !== "requests" && !top.hasBytes) {
       const text =
-        "Cannot sort by bytes: a node runs dkv 0.3.0, which counts none";
+        "Cannot sort by bytes: a node runs dkv 0.3.0, which counts none. Upgrade that node, or sort by requests";
       throw new DkvError("UPGRADE_REQUIRED", text);
     }
     return top;
