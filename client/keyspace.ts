@@ -105,7 +105,7 @@ export class Keyspace extends KeyValue {
     schema?: StandardSchema<Input, Output>,
     options: CollectionOptions<Output, Declared> = {},
   ): Collection<Input, Output, Declared> {
-    checkCollectionPrefix(prefix);
+    checkCollectionPrefix(prefix, "kv");
     const requests = this.#requests.within(prefix);
     checkSchema(schema);
     checkOptions(options, { indexes: "object", upgrades: "array" });

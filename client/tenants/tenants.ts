@@ -131,7 +131,7 @@ export class Tenants {
     schema?: StandardSchema<Input, Output>,
     options: CollectionOptions<Output, Declared> = {},
   ): TenantCollections<Input, Output, Declared> {
-    checkCollectionPrefix(prefix);
+    checkCollectionPrefix(prefix, "kv.tenants.of(tenant)");
     checkSchema(schema);
     checkOptions(options, { indexes: "object", upgrades: "array" });
     const { indexes = {} } = options;

@@ -38,6 +38,11 @@ clientSteps("the prefix of a collection", {
     const index = { prefix: "user", name: "email", unique: true };
     await tenants.indexes.create({ ...index, fields: ["email"] });
     await kv.put("acme/user1", JSON.stringify(ann), { ttlMs: 600_000 });
+    assertThrows(
+      () => tenants.collection("user"),
+      TypeError,
+      'tenants.of(tenant).prefix("user").collection("")',
+    );
     const users = tenants.collection("user/", undefined, { indexes });
     await users.ready();
     const acme = tenants.of("acme");
