@@ -7,6 +7,7 @@
  */
 
 export type { ERROR_TABLE } from "../base/error_table.ts";
+export type { WriteResult } from "../client/collections/collection.ts";
 export type {
   CheckedField,
   CheckedIndex,
@@ -33,6 +34,7 @@ export type {
   IndexCountOptions,
   IndexNamed,
   NoReadOptions,
+  ReadRecord,
 } from "../client/collections/records.ts";
 export type { SchemaResult } from "../client/collections/schema.ts";
 export type { KeyReader } from "../client/key_reader.ts";
