@@ -7,7 +7,7 @@
  */
 
 export type { ERROR_TABLE } from "../base/error_table.ts";
-export type { WriteResult } from "../client/collections/collection.ts";
+export type { WriteResult } from "../client/collections/conditional_writes.ts";
 export type {
   CheckedField,
   CheckedIndex,
@@ -34,8 +34,8 @@ export type {
   IndexCountOptions,
   IndexNamed,
   NoReadOptions,
-  ReadRecord,
 } from "../client/collections/records.ts";
+export type { ReadRecord } from "../client/collections/results.ts";
 export type { SchemaResult } from "../client/collections/schema.ts";
 export type { KeyReader } from "../client/key_reader.ts";
 export type { KeyValue, NumberLike } from "../client/key_value.ts";
