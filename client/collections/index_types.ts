@@ -3,6 +3,18 @@
  * indexes. They follow only the paths that a program names. A list of all paths of a record would
  * be slow to compile, and endless for a recursive type.
  *
+ * The types form three groups, where `Output` is the type of a record:
+ *
+ * - Paths: `ValueAt<{ user: { age?: number } }, "user.age">` is `number`, and `NullAt` is `null`
+ *   for the same arguments, because the field may be missing.
+ * - Declarations: `CheckedIndexes` gives a valid declaration its own type. In an invalid one, it
+ *   demands a sentence instead of the wrong part, so that the compiler's error shows that sentence.
+ * - Queries: `IndexValues` lists the types of an index's fields, such as `[string, number]`, and
+ *   `IndexRange` makes a union of all queries that these fields allow.
+ *
+ * `[X] extends [never]` asks whether `X` is empty. Without the brackets, TypeScript would test each
+ * member of a union by itself, and an empty union would give no answer.
+ *
  * @module
  */
 
@@ -59,6 +71,8 @@ export interface IndexDeclarations {
 /**
  * The type of the option `indexes`: the declarations if `Output` has their paths, and otherwise
  * what they should be. With an intersection of both, the compiler's error would only say "never".
+ * `Declared` has no keys after a call such as `collection<User>(…)`: if a call names one type
+ * argument, TypeScript infers none of the others.
  */
 export type CheckedIndexes<Output, Declared> = [keyof Declared] extends [never]
   ? Record<
@@ -145,7 +159,17 @@ export type ValueAt<Parent, Path> = unknown extends Parent ? IndexValue
     : IndexedAs<ElementOf<Parent[Path]>>
   : never;
 
-/** `null` if the field at a path can be null, missing or an empty array; otherwise `never`. */
+/**
+ * `null` if the field at a path can be null, missing or an empty array; otherwise `never`. The
+ * branches are, in this order:
+ *
+ * 1. `Parent` is `unknown`: any field may be missing.
+ * 2. The path is `a.b`, and `Parent` has `a`: null if `b` may be missing in `a`, or `a` itself may.
+ * 3. The path is `a.b`, and only some members of a union have `a`: null if any member has the path.
+ * 4. The path is one field of `Parent`: null if `Parent` allows any names, or the field's type
+ *    allows null, undefined or an empty array.
+ * 5. The path is one field that only some members of a union have: as in 3.
+ */
 export type NullAt<Parent, Path> = unknown extends Parent ? null
   : Path extends `${infer Field}.${infer Rest}` ? Field extends keyof Parent ?
         | NullAt<NonNullable<ElementOf<Parent[Field]>>, Rest>
@@ -167,7 +191,8 @@ export type QueryValue<Parent, Path> =
 
 /**
  * The types of the fields of the index `Name`, as a tuple. A field after the first may always be
- * null. A query for null also finds the records that lack the field.
+ * null. A query for null also finds the records that lack the field. An index without `fields`, or
+ * without a declaration, has its name as its only field.
  */
 export type IndexValues<Output, Declared, Name> = Name extends keyof Declared
   ? Declared[Name] extends
@@ -196,7 +221,10 @@ export type EqualsOption<Values extends readonly unknown[]> = Values extends
   readonly [] ? { readonly equals?: never }
   : { readonly equals: Equals<Values> };
 
-/** Values for the first fields: `equals` for the fields `Before`, and `anyOf` for the others. */
+/**
+ * The ways to give a value to each field of `Values`: `equals` for the first few of them, and
+ * `anyOf` for all the others. The recursion moves one field at a time from `Values` to `Before`.
+ */
 export type LeadingValues<
   Values extends readonly unknown[],
   Before extends readonly unknown[] = [],

@@ -294,7 +294,10 @@ export class ListenerSession {
     return this.#held.has(message.delivery);
   }
 
-  /** Ends this session after a split, and returns the sessions that have its messages now. */
+  /**
+   * Ends this session after a split, and returns the sessions that have its messages now. They are
+   * open, and have no `lease` yet.
+   */
   divide(routes: readonly ListenerRoute[]): ListenerSession[] {
     const halves = routes.map((route) =>
       new ListenerSession(this.#requests, {
@@ -453,7 +456,7 @@ export class ListenerSession {
         await (tracing?.process({ ...delivered, queue }, execute) ?? execute());
       } catch (thrown) {
         const error = inspectable(thrown);
-        // The tracer can throw, too. That must not cost an unstarted job one of its retries.
+        // If the tracer throws after `start` has given up the job, the job keeps its retries.
         if (end.type !== "unstarted") end = { type: "threw", error };
         if (!(error instanceof RetryAfterError)) onHandlerError(error, message);
       }

@@ -1,6 +1,7 @@
 /**
  * The way to one shard's copy of a queue that is declared for every tenant. A split leaves the
- * declaration, its listeners and their leases in both halves, so each call goes on in both.
+ * declaration, its listeners and their leases in both halves, so the calls that stop a listener or
+ * concern its lease go on in both. A capacity doesn't: each half's new session sets its own.
  *
  * @module
  */

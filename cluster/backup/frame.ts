@@ -113,7 +113,7 @@ export interface SavedGroup extends GroupName {
   readonly parent?: { readonly group: GroupId; readonly index: number };
 }
 
-/** A split at log index `index`, which gave the positions from `cut` on to shard number `child`. */
+/** A split at log index `index`, which gave the hashes from `cut` on to shard number `child`. */
 export type SavedSplit = Pick<PastSplit, "child" | "group" | "cut" | "index">;
 
 export interface Section extends SavedGroup {

@@ -20,12 +20,24 @@
  * So writes are checked before reads, as in etcd, and a transaction with several errors gets the
  * same error.
  *
- * Three amounts are counted along the way:
+ * Three amounts are counted along the way. `budget` limits the work of the whole command, and
+ * `#bytesLeft` the size of its result. `keys.stepBudget` limits nothing: it says when to pause, so
+ * that the node does other work. Code counts its work with one of these calls:
  *
- * - `budget` limits the work of the whole command (`store/budgets/command_budget.ts`). Steps 1 to 4
- *   count their own work with `meter`, and the coming work of step 5 with `reserve`.
- * - `keys.stepBudget` limits nothing. It only says when to pause, so that the node does other work.
- * - `#bytesLeft` limits the size of the result. `chargeBytes` counts against it.
+ * ```text
+ *   call               counts for              use it for
+ *   budget.meter       budget and stepBudget   work of the first phase
+ *   budget.reserve     budget                  work of step 5, counted ahead in the first phase
+ *   stepBudget.meter   stepBudget              work of step 5, or work that differs among replicas
+ *   chargeBytes        all three               bytes that the command reads or returns
+ * ```
+ *
+ * A `meter` returns true when it is time to yield. Code that can't yield ignores that, and the next
+ * `meter` still returns true. None of these calls throws: `budget` only notes that the command is
+ * refused, and `CommandBudget.guard` ends the first phase at its next yield.
+ *
+ * `budget` and `#bytesLeft` decide whether a command fails. So all replicas must count them alike,
+ * and counting differently needs a new cluster version.
  *
  * In a read, as in etcd, the revision 0 means the current state, and the limit 0 means no limit.
  *
@@ -454,7 +466,7 @@ export class Execution {
   // ---------------------------------------------------------------- queues
 
   /**
-   * Postpones a change of queues until {@linkcode Execution.finishQueues}, which copies what
+   * Keeps a change of queues for {@linkcode Execution.finishQueues}, which copies what
    * `change` returns into `result`. Readers of queues wait while messages change, so these changes
    * come last, and together. `work` is the most that the change does.
    */
@@ -471,7 +483,7 @@ export class Execution {
     return this.#queueChanges !== undefined;
   }
 
-  /** Makes the postponed changes of queues. Call it after all other changes. */
+  /** Makes the changes that `changeQueues` has kept. Call it after all other changes. */
   finishQueues(): Steps<void> {
     return this.queues.changeTogether(this.#queueChanges ?? [], this.revision);
   }
@@ -540,7 +552,8 @@ export class Execution {
       return;
     }
     const isOwned = store.ownership.currentFilter;
-    // The bytes of the command's first key don't count, so that any single record can be deleted.
+    // The bytes of a key are free if the request names that key, as above. So are the bytes of the
+    // first key in the command's first range. Otherwise, one very long key could never be deleted.
     let isKeyFree = range === this.#deletes![0];
     for (const record of this.mvcc.existing(range)) {
       if (this.budget.meter(WORK.visit)) yield;
@@ -698,6 +711,7 @@ export class Execution {
         keysOnly: selection.keysOnly,
         sortOrder: selection.reverse ? "descend" : "none",
       });
+    // The command's revision is unfinished, so the last position marks its changes so far.
     const at = operation.revision === 0
       ? { revision: this.revision - 1, position: this.mvcc.nextPosition - 1 }
       : { revision: operation.revision };
