@@ -45,4 +45,8 @@ function resume(): void {
   const retries = [...waiters];
   waiters.clear();
   for (const retry of retries) retry();
+  // Each turn begins with another listener. Otherwise, the first listener would use up every turn
+  // for as long as it has a backlog.
+  const first = retries[0]!;
+  if (waiters.delete(first)) waiters.add(first);
 }
