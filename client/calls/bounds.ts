@@ -6,6 +6,7 @@
  */
 
 import { checkOptions, type Kinds, type OptionKinds } from "./arguments.ts";
+import { copyPlainData } from "./plain_data.ts";
 
 /**
  * A range has at most one lower bound (`gt`, `gte` or `start`) and one upper bound (`lt`, `lte` or
@@ -52,6 +53,21 @@ export function boundKinds(
 export function checkBounds(range: RangeBounds<unknown>, kinds: Kinds): void {
   checkOptions(range, kinds);
   intervalOf(range);
+}
+
+/**
+ * Copies a range that the program may reuse. It reads each bound by its name: a copy of the own
+ * properties would lack the getters of a class, and so be open on both sides.
+ *
+ * @internal
+ */
+export function copyOfBounds<Value>(
+  range: RangeBounds<Value>,
+): RangeBounds<Value> {
+  const names = [...LOWER, ...UPPER].filter((name) => name in range);
+  return Object.fromEntries(
+    names.map((name) => [name, copyPlainData(range[name])]),
+  );
 }
 
 /** @throws {TypeError} if a side has two bounds. @internal */

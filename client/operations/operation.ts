@@ -50,6 +50,7 @@ import {
   type Value,
 } from "../calls/keys.ts";
 import { toTtlMs } from "../transport/messages.ts";
+import { copyOfBounds } from "../calls/bounds.ts";
 import { copyPlainData } from "../calls/plain_data.ts";
 import type { Prefix } from "../calls/prefix.ts";
 import {
@@ -1101,8 +1102,8 @@ function withOwnBytes<Step extends object>(step: Step): Step {
   let own = step;
   for (const name in step) {
     const field = step[name];
-    const hasBytes = isBytes(field) || name === "range";
-    if (hasBytes) own = { ...own, [name]: copyPlainData(field) };
+    if (isBytes(field)) own = { ...own, [name]: copyPlainData(field) };
+    else if (name === "range") own = { ...own, range: copyOfBounds(field!) };
   }
   return own;
 }
