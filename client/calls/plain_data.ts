@@ -1,17 +1,18 @@
 /**
- * Copies data that consists of plain objects, arrays, sets, bytes and primitive values.
+ * Copies data that consists of plain objects, arrays, sets, bytes, dates and primitive values.
  * `structuredClone` would copy the whole `ArrayBuffer` behind each small view, and jsdom lacks it.
  *
  * @module
  */
 
-import { isBuiltIn, isBytes } from "../../base/realms.ts";
+import { isBuiltIn, isBytes, isDate } from "../../base/realms.ts";
 
 export function copyPlainData<Data>(data: Data): Data;
 export function copyPlainData(data: unknown): unknown {
   if (isBytes(data)) return new Uint8Array(data);
   if (Array.isArray(data)) return data.map(copyPlainData);
   if (typeof data !== "object" || data === null) return data;
+  if (isDate(data)) return new Date(data.getTime());
   if (isBuiltIn(data, "Set")) {
     return new Set(copyPlainData([...data as Set<unknown>]));
   }

@@ -12,7 +12,12 @@ import {
   describe,
   limitsOf,
 } from "../calls/arguments.ts";
-import { checkBounds, type RangeBounds } from "../calls/bounds.ts";
+import {
+  checkBounds,
+  copyOfBounds,
+  type RangeBounds,
+} from "../calls/bounds.ts";
+import { copyPlainData } from "../calls/plain_data.ts";
 import {
   BOUNDS,
   checkDefined,
@@ -76,7 +81,8 @@ export interface UncheckedQuery extends GetOptions {
 export const FILTER = { ...INDEX_FILTER, equals: "any" } as const;
 
 /**
- * Turns the options of a call into a query.
+ * Turns the options of a call into a query. The query has copies of the values, because the program
+ * may change them before a later page, a delete or the commit of a transaction uses the query.
  *
  * @throws {TypeError}
  * @internal
@@ -108,10 +114,10 @@ export function queryOf(index: Declaration, options: UncheckedQuery): Query {
   return {
     type: "query",
     index,
-    equals,
+    equals: copyPlainData(equals),
     // The types of the values are checked when the query is encoded.
-    range: range as Query["range"],
-    anyOf: anyOf as Query["anyOf"],
+    range: (range && copyOfBounds(range)) as Query["range"],
+    anyOf: copyPlainData(anyOf) as Query["anyOf"],
     startsWith,
     reverse,
     after: cursor ? positionOf(cursor) : undefined,

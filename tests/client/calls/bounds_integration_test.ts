@@ -236,6 +236,34 @@ clientSteps("bounds", {
     }
   },
 
+  async "a query keeps its values if the program reuses their objects"(kv) {
+    const indexes = { at: {} };
+    const visits = kv.collection("visit/", undefined, { indexes });
+    await visits.ready();
+    const filtersOf = (day: Date) => [
+      { range: { lte: day } },
+      { equals: day },
+      { anyOf: [day] },
+    ];
+    for (const at of [0, 1, 2]) {
+      await visits.delete("a");
+      let runs = 0;
+      await kv.transaction(async (tx) => {
+        const day = new Date(1000);
+        await visits.in(tx).by("at").count(filtersOf(day)[at]);
+        day.setTime(0);
+        if (++runs === 1) await visits.put("a", { at: new Date(1000) });
+        tx.put("total", "");
+      });
+      assertEquals(runs, 2);
+    }
+
+    const range = { lte: 10 };
+    const deleting = (await productsOf(kv)).by("price").delete({ range });
+    range.lte = 20;
+    assertEquals(await deleting, { deleted: 2 });
+  },
+
   async "a value from a request can't bring its own operator"(kv) {
     const byPrice = (await productsOf(kv)).by("price");
     const range = { gte: JSON.parse('{"$gt":0}') };
