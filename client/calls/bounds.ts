@@ -5,6 +5,7 @@
  * @module
  */
 
+import { isBuiltIn } from "../../base/realms.ts";
 import { checkOptions, type Kinds, type OptionKinds } from "./arguments.ts";
 import { copyPlainData } from "./plain_data.ts";
 
@@ -52,6 +53,11 @@ export function boundKinds(
 /** @throws {TypeError} for an unknown or wrong option, or two bounds for one side. @internal */
 export function checkBounds(range: RangeBounds<unknown>, kinds: Kinds): void {
   checkOptions(range, kinds);
+  // A promise or a map has no unknown options, so it would pass as a range without bounds.
+  if (!isBuiltIn(range, "Object")) {
+    const given = Object.prototype.toString.call(range);
+    throw new TypeError(`range must be an object with bounds, not ${given}`);
+  }
   intervalOf(range);
 }
 

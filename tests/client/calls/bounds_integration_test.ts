@@ -264,6 +264,24 @@ clientSteps("bounds", {
     assertEquals(await deleting, { deleted: 2 });
   },
 
+  async "a promise, a map or a date is not a range without bounds"(kv) {
+    await putAll(kv);
+    const byPrice = (await productsOf(kv)).by("price");
+    const forgotten = Promise.resolve({ gt: "z" });
+    for (const wrong of [forgotten, new Map([["gt", "z"]]), new Date()]) {
+      const range = wrong as KeyRange;
+      for (
+        const call of [
+          () => kv.deleteRange({ range }),
+          () => byPrice.delete({ range }),
+        ]
+      ) {
+        await assertRejects(call, TypeError, "range must be");
+      }
+    }
+    assertEquals(await kv.count(), KEYS.length + PRICES.length);
+  },
+
   async "a value from a request can't bring its own operator"(kv) {
     const byPrice = (await productsOf(kv)).by("price");
     const range = { gte: JSON.parse('{"$gt":0}') };
