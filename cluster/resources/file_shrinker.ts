@@ -114,6 +114,8 @@ function review(
 function* shrink(disk: ReplicaStorage, plan: Plan): Steps<void> {
   const { rows } = disk;
   const hasSurplus = () => rows.file.freeBytes > (plan.keptBytes ?? Infinity);
+  // Moved pages stay in memory until their commit, and the redo log doesn't show their size.
+  if (disk.isCommitWaiting && !disk.tryCommit()) return;
   if (rows.commits.hasWalBacklog || !hasSurplus()) {
     if (!disk.tryCommit()) return;
     const outcome = rows.commits.shrinkWal();

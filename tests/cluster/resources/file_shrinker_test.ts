@@ -1,9 +1,10 @@
 /** The sizes of a replica's real files, while the maintenance of its node gets ticks. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertLessOrEqual } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
 import { KIB, MIB } from "../../../base/limits.ts";
 import { Scheduler } from "../../../base/resources/scheduler.ts";
+import { SHRINK_BYTES_MAX } from "../../../cluster/disk/commits.ts";
 import { fileBytes } from "../../../cluster/disk/free_space.ts";
 import { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
 import { DiskMaintenance } from "../../../cluster/resources/disk_maintenance.ts";
@@ -124,5 +125,24 @@ directoryTest(
     assertEquals(await file.run(), 16);
     file.disk.isInEntry = false;
     assertEquals(await file.run(), 4);
+  },
+);
+
+directoryTest(
+  "file shrinker: moved pages don't pile up in memory while the commit waits",
+  async (directory) => {
+    using file = halfEmpty(directory, 48);
+    const { disk } = file;
+    disk.makeSpace();
+    // The commit must wait for the journal, which doesn't sync this entry.
+    const data = new Uint8Array(1);
+    disk.appendEntries([{ index: 1, term: 1, type: "batch", data }], null);
+    disk.saveStoreState({ ...disk.storeState, appliedIndex: 1 });
+    const before = disk.rows.file.freeBytes;
+    await file.run();
+    const movedBytes = before - disk.rows.file.freeBytes;
+    assertLessOrEqual(movedBytes, SHRINK_BYTES_MAX);
+    disk.sync();
+    assertEquals(await file.run(), 24);
   },
 );
