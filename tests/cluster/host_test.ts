@@ -6,6 +6,7 @@ import { SYSTEM_CLOCK } from "../../base/time/clock.ts";
 import { allSteps, Scheduler } from "../../base/resources/scheduler.ts";
 import { parseConfig } from "../../base/config.ts";
 import { Logger } from "../../base/monitoring/log.ts";
+import type { NodeHost } from "../../cluster/host.ts";
 import { StaleAddresses } from "../../cluster/membership/stale_addresses.ts";
 import { breakDisks } from "../harness/broken_disk.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -69,6 +70,26 @@ async function openHost(directory: string) {
   return { member, failed };
 }
 
+function createDatabase(member: NodeHost, name: string): void {
+  const change = {
+    type: "createDatabase",
+    name,
+    isSharded: false,
+    replicas: 1,
+    shards: [{ hosts: [member.replicas.main.group.member] }],
+    quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
+  } as const;
+  member.replicas.main.group.requests.propose({
+    type: "changeCatalogue",
+    change,
+  }, {
+    caller: TRUSTED,
+    timeoutMs: null,
+    writeId: null,
+    settle: () => {},
+  });
+}
+
 needs(
   NODE_NEEDS,
   "member: after a failed fsync, closing it writes nothing and reports the failure",
@@ -112,25 +133,7 @@ needs(
     const { member } = await openHost(dir.path);
     member.start();
     try {
-      for (const name of ["a", "b"]) {
-        const change = {
-          type: "createDatabase",
-          name,
-          isSharded: false,
-          replicas: 1,
-          shards: [{ hosts: [member.replicas.main.group.member] }],
-          quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
-        } as const;
-        member.replicas.main.group.requests.propose({
-          type: "changeCatalogue",
-          change,
-        }, {
-          caller: TRUSTED,
-          timeoutMs: null,
-          writeId: null,
-          settle: () => {},
-        });
-      }
+      for (const name of ["a", "b"]) createDatabase(member, name);
       await eventually("both are open", () => member.replicas.all.length === 3);
       for (const { group } of member.replicas.all) {
         if (group === member.replicas.main.group) continue;
@@ -145,6 +148,54 @@ needs(
     } finally {
       await member.disconnect();
       member.close();
+    }
+  },
+);
+
+/** Replaces the background syncs of the write-ahead logs of all groups but `default`. */
+function interceptWalSyncs(outcome: () => Promise<void>): Disposable {
+  const { openSync } = Deno;
+  Deno.openSync = (path, options) => {
+    const file = openSync(path, options);
+    if (/\/g\d+\.db-wal$/.test(String(path))) file.syncData = outcome;
+    return file;
+  };
+  return { [Symbol.dispose]: () => Deno.openSync = openSync };
+}
+
+needs(
+  NODE_NEEDS,
+  "member: a late failure of an idle database's sync stops the node",
+  async () => {
+    await using dir = await tempDir();
+    let outcome = Promise.resolve();
+    using _ = interceptWalSyncs(() => outcome);
+    const { member, failed } = await openHost(dir.path);
+    let failure: unknown;
+    failed.promise.then((error) => failure = error);
+    member.start();
+    try {
+      const { replicas } = member;
+      createDatabase(member, "a");
+      const replica = await eventually("it is open", () => replicas.all[1]);
+      const { disk } = replica;
+      const { file } = disk.rows;
+      await eventually("it is idle", () => replica.isQuiescent);
+      await eventually("its log is idle", () => !file.wal.isBusy);
+      const sync = Promise.withResolvers<void>();
+      outcome = sync.promise;
+      disk.releaseJournal();
+      await eventually("the sync runs", () => file.wal.isSyncing);
+      // These ticks are enough for an idle replica to lie dormant.
+      for (let count = 0; count < 200; count++) {
+        replicas.dormancy.tick(() => {});
+      }
+      sync.reject(new Error("Input/output error (os error 5)"));
+      await eventually("the node stops", () => failure);
+      assertStringIncludes(String(failure), "has failed");
+    } finally {
+      await member.disconnect();
+      member.abandon();
     }
   },
 );
