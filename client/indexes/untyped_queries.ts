@@ -10,6 +10,8 @@ import {
   checkOptions,
   type OptionKinds,
 } from "../calls/arguments.ts";
+import { copyOfBounds } from "../calls/bounds.ts";
+import { copyPlainData } from "../calls/plain_data.ts";
 import {
   checkDefined,
   checkHasFilter,
@@ -160,11 +162,13 @@ export class IndexQueries {
   ): Promise<QueryDeleteResult> {
     checkOptions(options, { ...CALL_OPTIONS, ...FILTER });
     checkDefined(options);
-    checkHasFilter(options);
-    return await deleteMatches(this.#requests, queryOf(index, options));
+    const query = queryOf(index, options);
+    checkHasFilter(query);
+    return await deleteMatches(this.#requests, query);
   }
 }
 
+/** The query has copies of the values, which the program may change before the query is sent. */
 function queryOf(
   index: IndexDefinition,
   { cursor, ...options }: QueryOptions,
@@ -172,5 +176,11 @@ function queryOf(
   const after = cursor ? positionOf(cursor) : undefined;
   const query = { ...options, type: "query", index, after } as const;
   checkQuery(query);
-  return query;
+  const { equals, anyOf, range } = query;
+  return {
+    ...query,
+    ...equals && { equals: copyPlainData(equals) },
+    ...anyOf && { anyOf: copyPlainData(anyOf) },
+    ...range && { range: copyOfBounds(range) },
+  };
 }

@@ -264,6 +264,27 @@ clientSteps("bounds", {
     assertEquals(await deleting, { deleted: 2 });
   },
 
+  async "a low-level delete removes no more than its filter named at the call"(
+    kv,
+  ) {
+    await (await productsOf(kv)).ready();
+    const { indexes } = new LowLevel(kv);
+    const index = { prefix: "product/", name: "price", fields: ["price"] };
+    class Lost {
+      get lte(): number | undefined {
+        return undefined;
+      }
+    }
+    const inherited = Object.create({ equals: [10] });
+    for (const filter of [{ range: new Lost() }, inherited]) {
+      await assertRejects(() => indexes.delete(index, filter), TypeError);
+    }
+    const range = { lte: 10 };
+    const deleting = indexes.delete(index, { range });
+    range.lte = 20;
+    assertEquals(await deleting, { deleted: 2 });
+  },
+
   async "a promise, a map or a date is not a range without bounds"(kv) {
     await putAll(kv);
     const byPrice = (await productsOf(kv)).by("price");
