@@ -89,7 +89,8 @@ export function parseArguments(
   if (wrong === undefined) {
     return { name, positionals: words.slice(1), afterDashes, given };
   }
-  const error = unknownFlagError(wrong, { name, flags });
+  const previous = before[before.indexOf(wrong) - 1];
+  const error = unknownFlagError(wrong, { name, flags, previous });
   throw Object.assign(error, { command: name });
 }
 
@@ -225,12 +226,24 @@ export function lookUp<Value>(
   return Object.hasOwn(table, name) ? table[name] : undefined;
 }
 
+/** `previous` is the argument before the unknown flag. */
 function unknownFlagError(
   given: string,
-  { name, flags }: { name: string; flags: Flags },
+  { name, flags, previous = "" }: {
+    name: string;
+    flags: Flags;
+    previous: string | undefined;
+  },
 ): UsageError {
   const shown = given.replace(/=.*/s, "");
   const word = shown.replace(/^-+/, "");
+  const lacksValue = previous.startsWith("--") &&
+    lookUp(flags, previous.slice(2))?.placeholder !== undefined;
+  if (lacksValue && !given.startsWith("--")) {
+    return new UsageError(
+      `Unknown option ${shown}; for a value that starts with a dash, write ${previous}=${given}`,
+    );
+  }
   if (/^-[0-9.]/.test(given)) {
     return new UsageError(
       `Unknown option ${shown}; write -- before a value that starts with a dash`,

@@ -31,6 +31,16 @@ Deno.test("arguments: positionals, options, and everything after --", () => {
   }
 });
 
+Deno.test("arguments: the advice for a value with a dash works", () => {
+  for (
+    const [flag, value] of [["gt", "-2"], ["fields", "-score,at"]] as const
+  ) {
+    const advice = `--${flag}=${value}`;
+    assertThrows(() => parse(`index --${flag} ${value}`), UsageError, advice);
+    assertEquals(parse(`index ${advice}`).given.get(flag), [value]);
+  }
+});
+
 Deno.test("arguments: times, numbers and lease ids", () => {
   const times = { "0s": 0, "800ms": 800, "5s": 5000, "2m": 120_000 };
   for (const [text, ms] of Object.entries({ ...times, "1h": 3_600_000 })) {
