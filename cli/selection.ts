@@ -5,7 +5,7 @@
  */
 
 import { fromLatin1, toLatin1 } from "../base/encoding/latin1.ts";
-import type { Key, Keys } from "../client/client.ts";
+import type { Key, Keys, RangeBounds } from "../client/client.ts";
 import type { Target } from "../client/calls/keys.ts";
 import { parseDenoKvText } from "../proto/formats/denokv_key_text.ts";
 import { folderRange } from "../proto/formats/folder.ts";
@@ -26,7 +26,21 @@ export const KEYS_FLAGS = {
   prefix: valued("P", "all keys that start with P", (text) => text),
   from: text("KEY", "start of a range, inclusive"),
   to: text("KEY", "end of a range, exclusive"),
+  gt: text("KEY", "start of a range, exclusive"),
+  gte: text("KEY", "the same as --from"),
+  lt: text("KEY", "the same as --to"),
+  lte: text("KEY", "end of a range, inclusive"),
 };
+
+const LOWER_BOUNDS = ["from", "gt", "gte"] as const;
+const UPPER_BOUNDS = ["to", "lt", "lte"] as const;
+/** The names of the flags that limit a range, of keys or of an index. */
+export const BOUNDS = [...LOWER_BOUNDS, ...UPPER_BOUNDS];
+
+/** A command line that has the flags of {@linkcode BOUNDS}. */
+interface Bounded<Value> extends Pick<Invocation, "given" | "refuse"> {
+  readonly flags: Readonly<Record<typeof BOUNDS[number], Value | undefined>>;
+}
 
 /** The flags that select the state to read. */
 export const STATE_FLAGS = {
@@ -108,8 +122,18 @@ export function selectedKeys(cli: Selecting): Target {
   throw new UsageError(`${name} takes KEY, --prefix P, or --from KEY --to KEY`);
 }
 
-/** The range of `--from` and `--to`; undefined if neither is given. */
-export function rangeOf({ flags: { from, to } }: Selecting): Keys | undefined {
-  if ((from ?? to) === undefined) return undefined;
-  return { range: defined({ start: from, end: to }) };
+/** The keys between the bounds; undefined if no bound is given. */
+export function rangeOf(cli: Selecting): Keys | undefined {
+  const range = boundsOf(cli);
+  return Object.keys(range).length === 0 ? undefined : { range };
+}
+
+/** @throws {UsageError} for two bounds of one side. */
+export function boundsOf<Value>(cli: Bounded<Value>): RangeBounds<Value> {
+  for (const side of [LOWER_BOUNDS, UPPER_BOUNDS]) {
+    const [first, ...others] = side.filter((flag) => cli.given.has(flag));
+    cli.refuse(others, `can't be combined with --${first}`);
+  }
+  const { from, to, gt, gte, lt, lte } = cli.flags;
+  return defined({ start: from, end: to, gt, gte, lt, lte });
 }

@@ -13,7 +13,7 @@ import { withDeleteProgress } from "./delete_progress.ts";
 import type { ValuesOf } from "./flags.ts";
 import { IDENTITY_FLAGS } from "./identity.ts";
 import type { Invocation } from "./invocation.ts";
-import type { KEYS_FLAGS } from "./selection.ts";
+import { BOUNDS, type KEYS_FLAGS } from "./selection.ts";
 import { note, shellWord } from "./terminal.ts";
 
 /** The state at a time includes the writes of that millisecond, so later writes wait this long. */
@@ -55,8 +55,7 @@ export async function deleteWithWayBack<Result>(
     const { endpoints, user, certs } = cli.connecting(IDENTITY_FLAGS);
     const flags = flagsText({
       prefix: keys.prefix,
-      from: keys.from,
-      to: keys.to,
+      ...Object.fromEntries(BOUNDS.map((name) => [name, keys[name]])),
       database,
       at: new Date(atMs).toJSON(),
       until: untilMs === undefined ? undefined : new Date(untilMs).toJSON(),

@@ -51,7 +51,7 @@ import {
   valued,
 } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
-import { STATE_FLAGS } from "../selection.ts";
+import { BOUNDS, boundsOf, STATE_FLAGS } from "../selection.ts";
 import { oneLine, ProgressBar, red, table } from "../terminal.ts";
 import { printEntries } from "./keys.ts";
 import { noteStarTenant } from "./tenants.ts";
@@ -103,9 +103,6 @@ const FLAGS = {
   ...DATABASE_FLAGS,
 };
 
-const LOWER_BOUNDS = ["from", "gt", "gte"];
-const UPPER_BOUNDS = ["to", "lt", "lte"];
-const BOUNDS = [...LOWER_BOUNDS, ...UPPER_BOUNDS];
 /** The flags that select records. */
 const FILTER_FLAGS = ["equals", "any-of", "starts-with", ...BOUNDS];
 
@@ -201,18 +198,8 @@ function filterOf(cli: Cli): IndexFilter {
     equals: equals.map((word) => valueOf(word, "--equals")),
     anyOf: anyOf.length > 0 ? anyOf : undefined,
     startsWith,
-    range: rangeOf(cli),
+    range: boundsOf(cli),
   });
-}
-
-/** @throws {UsageError} for two bounds of one side. */
-function rangeOf(cli: Cli): IndexFilter["range"] {
-  for (const side of [LOWER_BOUNDS, UPPER_BOUNDS]) {
-    const [first, ...others] = side.filter((flag) => cli.given.has(flag));
-    cli.refuse(others, `can't be combined with --${first}`);
-  }
-  const { from, to, gt, gte, lt, lte } = cli.flags;
-  return defined({ start: from, end: to, gt, gte, lt, lte });
 }
 
 /** Refuses an empty word: an unset variable of a shell is empty, and would select texts. */

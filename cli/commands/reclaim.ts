@@ -22,7 +22,7 @@ import {
 } from "../connection.ts";
 import type { Invocation } from "../invocation.ts";
 import { pollMembers } from "../monitor.ts";
-import { KEYS_FLAGS, selectedKeys } from "../selection.ts";
+import { KEYS_FLAGS, rangeOf, selectedKeys } from "../selection.ts";
 import { note } from "../terminal.ts";
 
 const POLL_MS = 500;
@@ -42,8 +42,7 @@ export const reclaim = command({
     timeout: timeoutFlag(BULK_TIMEOUT_MS),
   },
   async run(cli) {
-    const { prefix, from, to } = cli.flags;
-    const target = (prefix ?? from ?? to) === undefined
+    const target = (cli.flags.prefix ?? rangeOf(cli)) === undefined
       ? null
       : selectedKeys(cli);
     await using client = await connect(cli, { timeoutMs: BULK_TIMEOUT_MS });

@@ -23,7 +23,7 @@ import {
   formsOf,
   type Invocation,
 } from "../invocation.ts";
-import { KEYS_FLAGS, rangeOf } from "../selection.ts";
+import { BOUNDS, KEYS_FLAGS, rangeOf } from "../selection.ts";
 import { note, shellWord, table } from "../terminal.ts";
 
 type Action<F extends Flags> = (
@@ -40,7 +40,7 @@ function withUsers<F extends Flags>(flags: F, actions: Actions<Action<F>>) {
   const run = async (cli: Invocation<F>) => {
     const [action, names] = cli.action(actions);
     if (!/^(grant|revoke)$/.test(cli.words[0] ?? "")) {
-      cli.refuse(["key", "prefix", "from", "to"], "requires grant or revoke");
+      cli.refuse(["key", "prefix", ...BOUNDS], "requires grant or revoke");
     }
     const { Users } = await import("../../client/users.ts");
     await using client = await connect(cli);

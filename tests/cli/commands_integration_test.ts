@@ -41,6 +41,8 @@ async function reads(dkv: CommandLine): Promise<void> {
   await dkv.prints("list --keys-only --limit 1", "user/1\n");
   const range = "--from t --to user/3 --reverse";
   await dkv.prints(`list --keys-only ${range}`, "user/2\nuser/1\n");
+  await dkv.prints("list --keys-only --gt user/1 --lte user/2", "user/2\n");
+  await dkv.prints("count --gte user/1 --lt user/2", "1\n");
 }
 
 async function bytes(dkv: CommandLine, cluster: TestCluster): Promise<void> {
