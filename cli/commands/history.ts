@@ -195,6 +195,11 @@ export const revert = command({
       parts.filter(Boolean).join("; "),
     );
     if (recreated) noteRecreated(recreated);
+    if (changedLater > 0 && cli.flags.until !== undefined) {
+      note(
+        "To see the keys that have changed later, run dkv diff with the same arguments, but without --until",
+      );
+    }
     noteRefused(refused);
     const untouched = leftOut.map(({ description }) => description).join("; ");
     if (untouched !== "") note(`dkv: a revert leaves out ${untouched}`);

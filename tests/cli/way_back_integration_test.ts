@@ -5,6 +5,7 @@ import { shellWord } from "../../cli/terminal.ts";
 import { DELETE_IN_BATCHES } from "../../store/operations/delete_in_batches.ts";
 import { clientSteps } from "../client/helpers.ts";
 import { observe } from "../costs/counters.ts";
+import { eventually } from "../harness/cluster.ts";
 import { outputOf } from "../harness/outcome.ts";
 import { Proxy } from "../harness/proxy.ts";
 import { CommandLine } from "./command_line.ts";
@@ -18,7 +19,10 @@ clientSteps("way back", {
   async "it has the keys and the addresses of the delete"(kv, cluster) {
     const dkv = new CommandLine();
     const address = `--endpoints ${cluster.addresses}`;
-    for (const keys of ["--prefix=-a", "--from=-a --to b", "--to b"]) {
+    const bounds = ["--gt , --lte=-a", "--gte=-a --lt b"];
+    for (
+      const keys of ["--prefix=-a", "--from=-a --to b", "--to b", ...bounds]
+    ) {
       await kv.put("-a", keys);
       const line = wayBackIn(await dkv.run(`del ${keys} ${address}`));
       await dkv.prints(
@@ -55,11 +59,40 @@ clientSteps("way back", {
     await kv.deleteRange({ prefix: "paid/" });
   },
 
+  async "it tells how to find a key that was written after the delete"(
+    kv,
+    cluster,
+  ) {
+    const dkv = new CommandLine(cluster);
+    await kv.put("late/ann", "100");
+    const line = wayBackIn(await dkv.run("del --prefix late/"));
+    const untilMs = Date.parse(/--until (\S+)/.exec(line)![1]!);
+    await eventually("the period is over", () => Date.now() > untilMs + 1);
+    await kv.put("late/ann", "5");
+    const { code, err } = await dkv.run(line);
+    assertEquals(code, 1);
+    assertStringIncludes(err, "without --until");
+    await dkv.prints(
+      line.replace("revert", "diff").replace(/ --until \S+/, ""),
+      "changed\tlate/ann\t100 -> 5\t(created again)\n",
+    );
+    await kv.delete("late/ann");
+  },
+
   async "an unset variable or equal bounds delete nothing"(kv, cluster) {
     await kv.put("m", "");
     const dkv = new CommandLine(cluster);
     for (
-      const keys of ["--to=", "--from a --to=", "--prefix=", "--from m --to m"]
+      const keys of [
+        "--to=",
+        "--from a --to=",
+        "--prefix=",
+        "--from m --to m",
+        "--gt=",
+        "--gt m --lte m",
+        "--from a --gt m",
+        "--prefix m --lt a",
+      ]
     ) {
       const outcome = await dkv.run(`del ${keys}`);
       assert(outcome.code > 0, keys);
