@@ -5,6 +5,7 @@
  * @module
  */
 
+import { DkvError } from "../../base/errors.ts";
 import { isBytes, isDate } from "../../base/realms.ts";
 import { fromLatin1, toLatin1 } from "../../base/encoding/latin1.ts";
 import {
@@ -17,6 +18,10 @@ import {
   wrapBounds,
 } from "../../proto/formats/index_bounds.ts";
 import { isSameIndex } from "../../proto/formats/index_definition.ts";
+import {
+  encodeQueryValue,
+  shortened,
+} from "../../proto/formats/index_entry.ts";
 import { parseField } from "../../proto/formats/index_field.ts";
 import { IndexSelection } from "../../proto/formats/index_selection.ts";
 import { encodeValue } from "../../proto/formats/index_value.ts";
@@ -216,7 +221,8 @@ export function checkDefined(filter: object): void {
 
 /**
  * Refuses to delete all records of an index, unless the program says so with an empty range. An
- * undefined bound, which a read ignores, is refused too: the program may have lost its value.
+ * undefined bound, which a read ignores, is refused too: the program may have lost its value. So
+ * are bounds of two types: `{ gte: 5, lte: "10" }` has all numbers from 5 on.
  */
 export function checkHasFilter(
   { equals = [], anyOf, range, startsWith }: IndexFilter,
@@ -226,9 +232,26 @@ export function checkHasFilter(
       throw new TypeError(`The option ${name} of a delete is undefined`);
     }
   }
+  if (range !== undefined) checkOneType(range);
   if (equals.length > 0 || (anyOf ?? range ?? startsWith) !== undefined) return;
   throw new TypeError(
     "A delete needs equals, anyOf, range or startsWith. For all records, pass { range: {} }",
+  );
+}
+
+/** @throws {DkvError} INDEX_INVALID */
+function checkOneType(range: RangeBounds<FieldValue>): void {
+  const { start, end } = intervalOf(range);
+  // An empty upper bound selects nothing, whatever the lower bound is.
+  if (start === undefined || end === undefined || end === "") return;
+  const texts = [start, end].map(encodeFieldValue);
+  // The first byte of an encoded value is its type.
+  const [lower, upper] = texts.map((text) => encodeQueryValue(text)[0]);
+  if (lower === upper) return;
+  const shown = texts.map(shortened).join(" and ");
+  throw new DkvError(
+    "INDEX_INVALID",
+    `The bounds of a delete must have the same type, unlike ${shown}`,
   );
 }
 

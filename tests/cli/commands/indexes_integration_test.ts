@@ -148,6 +148,7 @@ async function queryAndDeletePartially({ kv, dkv }: Setting): Promise<void> {
   ) {
     await dkv.exits(`index del ${words} ${name}`, 2, /--/);
   }
+  await dkv.exits(`index del ${name} --gte 5 --lte z`, 4, /INDEX_INVALID/);
   await dkv.exits(`index del ${name} --all --where a=1`, 4, /INDEX_NOT_FOUND/);
   await dkv.prints(`index del ${name} --starts-with am`, "2 records deleted\n");
   await dkv.prints(`index del ${index} --all`, "3 records deleted\n");

@@ -303,6 +303,16 @@ clientSteps("bounds", {
     assertEquals(await kv.count(), KEYS.length + PRICES.length);
   },
 
+  async "a delete refuses bounds of two types"(kv) {
+    const byPrice = (await productsOf(kv)).by("price");
+    // Texts sort after all numbers, so this range has every price from 10 on.
+    const range = { gte: 10, lte: "10" };
+    await rejectsWith("INDEX_INVALID", byPrice.delete({ range }));
+    assertEquals(await byPrice.count({ range }), 3);
+    const numbers = { gte: 10n, lte: decimal("10") };
+    assertEquals(await byPrice.delete({ range: numbers }), { deleted: 1 });
+  },
+
   async "a value from a request can't bring its own operator"(kv) {
     const byPrice = (await productsOf(kv)).by("price");
     const range = { gte: JSON.parse('{"$gt":0}') };
