@@ -62,8 +62,8 @@ export class RequestTimer {
 }
 
 /**
- * The time spent waiting for the disk between two moments. An fsync is added to `diskMs` as a whole
- * when it ends, even if it began before `from`. So the result is limited to the time that passed.
+ * The time spent waiting for the disk between two moments. A commit may run during a sync, and both
+ * add to `diskMs`. So the result is limited to the time that has passed.
  */
 function diskMsBetween(from: ClockReading, to: ClockReading): number {
   return Math.round(Math.min(to.diskMs - from.diskMs, to.nowMs - from.nowMs));

@@ -104,3 +104,21 @@ async function breakLink(cluster: TestCluster): Promise<void> {
   cluster.reconnect(follower);
   await cluster.ready(follower);
 }
+
+clusterTest(
+  "causes: the log of a request that ends during a stall blames the disk",
+  { nodes: 1, program: `${ROOT}tests/harness/slow_disk_node.ts` },
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const stall = `${cluster.dataDir("node1")}/stalled`;
+    Deno.writeTextFileSync(stall, "");
+    await assertRejects(() => kv.put("a", "1", { timeoutMs: 4000 }), DkvError);
+    const line = await eventually(
+      "the put in the log",
+      () => cluster.node("node1").lines.find((one) => /request=put/.test(one)),
+    );
+    Deno.removeSync(stall);
+    const msOf = (name: string) => Number(line.match(`${name}=(\\d+)`)?.[1]);
+    assert(msOf("diskMs") > msOf("replicationMs"), line);
+  },
+);
