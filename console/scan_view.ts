@@ -159,15 +159,16 @@ function Matches(props: ScanProps & OpenScan): ComponentChildren {
           value: props.keys && scan.scannedKeys,
         }),
       span({ class: "note", role: "status" }, stateText(scan, props.keys)),
-      isRunning
-        ? button({ onClick: () => scan.stop() }, "Stop")
-        : (state === "stopped" || state === "failed") &&
-          button({ onClick: () => void scan.run() }, "Continue"),
       !isRunning && found.length > 0 &&
         button(
           { onClick, disabled: isBusy },
           `Download ${counted(found.length, "record")}`,
         ),
+      // These come last, so that a double click on "Stop" doesn't download a part of the matches.
+      isRunning
+        ? button({ onClick: () => scan.stop() }, "Stop")
+        : (state === "stopped" || state === "failed") &&
+          button({ onClick: () => void scan.run() }, "Continue"),
     ),
     error && p({ class: "state failed", role: "alert" }, error.message),
     alert,
