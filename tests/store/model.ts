@@ -92,6 +92,7 @@ export class Model {
   readonly leases = new Map<bigint, ModelLease>();
   readonly #valueBytesMax: number;
   readonly #indexes: IndexRules | undefined;
+  #clusterId: string | null = null;
   compactRevision = 0;
   timeMs = 0;
   wallTimeMs = 0;
@@ -266,6 +267,10 @@ export class Model {
         }
         return { type: "done" };
       case "identify":
+        // Each leader of a new cluster proposes an id of its own, and the first one stays.
+        this.#clusterId ??= request.clusterId;
+        if (request.clusterId !== this.#clusterId) fail("IDENTITY_MISMATCH");
+        return { type: "done" };
       case "endSessions": // `tests/sim/oracle.ts` models sessions.
         return { type: "done" };
       case "restore":
