@@ -686,9 +686,11 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 32,
     what: "entries become durable before their term",
     file: "cluster/group/syncs.ts",
-    find: "disk.appendEntries(effect.entries, effect.truncateFrom);",
+    find: `disk.saveHardState({ ...hardState, commit: disk.hardState.commit });
+    }
+    disk.appendEntries(effect.entries, effect.truncateFrom);`,
     replace:
-      "disk.appendEntries(effect.entries, effect.truncateFrom); (disk as ReplicaStorage).sync();",
+      "} disk.appendEntries(effect.entries, effect.truncateFrom); (disk as ReplicaStorage).sync();",
   },
   {
     name: "read-round-reused",
