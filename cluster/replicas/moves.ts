@@ -104,11 +104,11 @@ export class Moves {
       placement.replicas.map(({ id }) => id),
       (member) => group.leadership.keepsUp(member),
     );
+    // A quiescent group would take no more steps, so it stays awake until the move is complete.
+    if (change !== null || isMoving(placement)) group.quiescence.disturb();
     if (change !== null) return this.#configure(group, change);
     this.#prefer(group, placement.replicas[0]!.id);
     if (!isMoving(placement)) return;
-    // A quiescent group would take no more steps, so it stays awake until the move is complete.
-    group.quiescence.disturb();
     if (!hasArrived(group.configuration, placement)) return;
     const members = membersOf(group.configuration);
     const { epoch } = this.#main.catalogue;

@@ -24,6 +24,7 @@ function leadingNode() {
   const catalogue = { epoch: 1, group: () => wanted };
   const changes: unknown[] = [];
   const reads: ReadCallback[] = [];
+  const idle = { ticks: 0 };
   const voters = replicas.map(({ id }) => id);
   const configuration = { ...simpleConfiguration(voters), voters };
   const follower = {
@@ -43,7 +44,7 @@ function leadingNode() {
       progress: () => new Map([["node2/1", follower]]),
     },
     configuration,
-    quiescence: { isQuiescent: false, disturb() {} },
+    quiescence: { isQuiescent: false, disturb: () => idle.ticks = 0 },
     leadership: { prefer() {}, keepsUp: () => true },
     membership: { request: (change: unknown) => changes.push(change) },
     requests: { read: () => fail("only a group that has arrived is read") },
@@ -56,10 +57,11 @@ function leadingNode() {
   const tick = () => {
     for (let at = 0; at < 100; at++) {
       group.ticks++;
+      idle.ticks++;
       moves.tick(group);
     }
   };
-  return { tick, changes, reads, voters, core: group.core };
+  return { tick, changes, reads, voters, idle, core: group.core };
 }
 
 Deno.test("moves: a leader changes no members until its catalogue is current", () => {
@@ -72,6 +74,15 @@ Deno.test("moves: a leader changes no members until its catalogue is current", (
     tick();
     assertEquals(changes.splice(0)[0], { promote: [], remove: ["node3/2"] });
   }
+});
+
+Deno.test("moves: a group stays awake while its next change waits for the catalogue", () => {
+  const { tick, voters, idle } = leadingNode();
+  tick();
+  assertEquals(idle.ticks, 100);
+  voters.push("node3/2");
+  tick();
+  assertEquals(idle.ticks, 0);
 });
 
 Deno.test("moves: a replica that can serve stays until its replacement has applied the log", () => {
