@@ -115,14 +115,14 @@ export function decideStart(
   inquiry: Inquiry,
 ): StartDecision {
   const { asked, answers } = inquiry;
-  const reports = reportsIn(answers).filter((report) =>
-    isCurrent(report, self)
-  );
+  const all = reportsIn(answers);
   // If another node has seen a later position of this node's journal, the directory is an old copy.
-  const position = Math.max(0, ...reports.map((report) => report.position));
+  // That stays true even if the other node has lost its own directory since it answered.
+  const position = Math.max(0, ...all.map((report) => report.position));
   if (position > (self.member?.position ?? 0)) {
     return { type: "stop", error: outdated(self) };
   }
+  const reports = all.filter((report) => isCurrent(report, self));
   if (self.member === null) return bootstrapOrJoin(self, reports, inquiry);
   const { member } = self;
   const later = reports.find((report) => excludes(report, member));

@@ -183,6 +183,13 @@ Deno.test("start decision: the answer of a data directory that was replaced does
   assertStringIncludes(reasonOf(decide(self, late)), "waiting for node2");
 });
 
+Deno.test("start decision: a data directory that was replaced still exposes an older copy", () => {
+  const self = { ...MEMBER, seen: new Map([["node2", "b2"]]) };
+  const late = { ...withData("node2", "bb"), position: 8 };
+  const decision = decide(self, late, "connection refused");
+  assertStringIncludes(reasonOf(decision), "older copy");
+});
+
 Deno.test("start decision: a node with data continues unless another one knows better", () => {
   const fine = withData("node2", "bb");
   assertEquals(decide(MEMBER, fine, "connection refused").type, "continue");
