@@ -117,6 +117,11 @@ export class Bootstrap {
   readonly #dialers = new Map<string, string>();
   /** The dialers whose answer is outstanding. */
   readonly #uncheckedDialers = new Set<string>();
+  /**
+   * As in `StartingNode`. A node that starts during a round of questions has no answer in that
+   * round, and may be the only one to know that this node's directory is an older copy.
+   */
+  #confirmedPosition = 0;
   #startMs = 0;
   #refreshMs = 0;
   #isStopped = false;
@@ -250,6 +255,7 @@ export class Bootstrap {
       seen: new Map(
         [...this.#seen].map(([nodeId, hello]) => [nodeId, hello.incarnation]),
       ),
+      confirmedPosition: this.#confirmedPosition,
       member: data === null || identity.memberId === null ? null : {
         memberId: identity.memberId,
         position: data.position,
@@ -333,6 +339,10 @@ export class Bootstrap {
         return done(new DkvError("IDENTITY_MISMATCH", text));
       }
       this.#seen.set(nodeId, hello);
+      this.#confirmedPosition = Math.max(
+        this.#confirmedPosition,
+        response.position,
+      );
       this.#news.add(nodeId);
       done();
       this.#askAgain();

@@ -79,6 +79,11 @@ export interface StartingNode {
   readonly hasSeenData: boolean;
   /** The newest incarnation of each node that has asked this node since this node started. */
   readonly seen: Incarnations;
+  /**
+   * The highest position of this node's journal that those nodes have reported while they confirmed
+   * their hellos. Default: 0.
+   */
+  readonly confirmedPosition?: number;
 }
 
 export interface StartingMember {
@@ -118,7 +123,8 @@ export function decideStart(
   const all = reportsIn(answers);
   // If another node has seen a later position of this node's journal, the directory is an old copy.
   // That stays true even if the other node has lost its own directory since it answered.
-  const position = Math.max(0, ...all.map((report) => report.position));
+  const positions = all.map((report) => report.position);
+  const position = Math.max(self.confirmedPosition ?? 0, ...positions);
   if (position > (self.member?.position ?? 0)) {
     return { type: "stop", error: outdated(self) };
   }
