@@ -13,7 +13,9 @@
  *   `IndexRange` makes a union of all queries that these fields allow.
  *
  * `[X] extends [never]` asks whether `X` is empty. Without the brackets, TypeScript would test each
- * member of a union by itself, and an empty union would give no answer.
+ * member of a union by itself, and an empty union would give no answer. `number extends
+ * X["length"]` asks whether `X` is an array instead of a tuple: then the compiler doesn't know the
+ * fields of the index, and the types allow any values.
  *
  * @module
  */
@@ -190,9 +192,10 @@ export type QueryValue<Parent, Path> =
   | NullAt<Parent, Path>;
 
 /**
- * The types of the fields of the index `Name`, as a tuple. A field after the first may always be
- * null. A query for null also finds the records that lack the field. An index without `fields`, or
- * without a declaration, has its name as its only field.
+ * The types of the fields of the index `Name`, as a tuple. A record that lacks a field is
+ * indexed with null in its place. The first field takes null only if `Output` allows that; the
+ * others always do. An index without `fields`, or without a declaration, has its name as its only
+ * field.
  */
 export type IndexValues<Output, Declared, Name> = Name extends keyof Declared
   ? Declared[Name] extends

@@ -29,12 +29,14 @@
  *   budget.meter       budget and stepBudget   work of the first phase
  *   budget.reserve     budget                  work of step 5, counted ahead in the first phase
  *   stepBudget.meter   stepBudget              work of step 5, or work that differs among replicas
+ *   stepBudget.spend   stepBudget              the same, in code that can't yield
  *   chargeBytes        all three               bytes that the command reads or returns
  * ```
  *
- * A `meter` returns true when it is time to yield. Code that can't yield ignores that, and the next
- * `meter` still returns true. None of these calls throws: `budget` only notes that the command is
- * refused, and `CommandBudget.guard` ends the first phase at its next yield.
+ * A `meter` returns true when it is time to yield, and so does each later one until the code has
+ * yielded. None of these calls throws: `budget` only notes that the command is refused, and
+ * `CommandBudget.guard` ends the first phase at its next yield. Besides work, `budget` limits the
+ * bytes that a command deletes; `store/deletes/delete_cost.ts` counts those.
  *
  * `budget` and `#bytesLeft` decide whether a command fails. So all replicas must count them alike,
  * and counting differently needs a new cluster version.
@@ -194,7 +196,10 @@ export class Execution {
   #bytesLeft: number;
   /** The entries and records that queries have met while keys have expired. */
   #queriedKeys = 0;
-  /** As in `CommandContext`. */
+  /**
+   * True in a command's second run, before which the store has deleted the expired records of its
+   * queries. Other expired keys may still exist, but the queries needn't look out for them.
+   */
   readonly #areExpiredRecordsGone: boolean;
 
   /** The announced writes that matter for indexes; undefined as long as there are none. */
@@ -493,7 +498,7 @@ export class Execution {
   /**
    * Counts bytes that an operation reads or computes against the size limit of the result, and
    * returns an error beyond that limit. Without it, a small command could make every replica handle
-   * huge values.
+   * huge values. The bytes may be copied into the result, so they cost as much as written ones.
    */
   chargeBytes(bytes: number): ErrorResult | null {
     this.budget.meter(bytes * WORK.writtenByte);
@@ -552,8 +557,9 @@ export class Execution {
       return;
     }
     const isOwned = store.ownership.currentFilter;
-    // The bytes of a key are free if the request names that key, as above. So are the bytes of the
-    // first key in the command's first range. Otherwise, one very long key could never be deleted.
+    // A free key doesn't count against the limit on deleted bytes. A key that the request names is
+    // free, as above, and so is the first key of the command's first range. Otherwise, one very
+    // long key could never be deleted.
     let isKeyFree = range === this.#deletes![0];
     for (const record of this.mvcc.existing(range)) {
       if (this.budget.meter(WORK.visit)) yield;
