@@ -13,7 +13,6 @@ import {
 } from "../calls/arguments.ts";
 import { onAbort } from "../calls/signals.ts";
 import type { Line } from "./line.ts";
-import { overloadedError } from "./load_shedder.ts";
 import { watchDeadlines } from "./deadline_watcher.ts";
 import { attend } from "./worker_requests.ts";
 
@@ -231,8 +230,9 @@ export class Deadline implements WholeCall {
     const call = { timeoutMs, leftMs, hasBegun, waitedMs: nowMs - startMs };
     for (const { movedMs, shedder } of lines) {
       // A line that stands still is a sign of an outage, and not of overload.
-      const hasMoved = movedMs > startMs;
-      if (hasMoved && shedder?.refuses(call, nowMs)) throw overloadedError();
+      if (movedMs <= startMs) continue;
+      const refusal = shedder?.refusalOf(call, nowMs);
+      if (refusal) throw refusal;
     }
   }
 

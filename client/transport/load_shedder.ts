@@ -41,6 +41,11 @@ export class LoadShedder {
   /** The longest timeout that a call has missed in this overload; 0 without an overload. */
   #missedMs = 0;
   #refusedAtMs = 0;
+  /**
+   * The error that consecutive refused calls share. Capturing a stack for each of them would take
+   * the CPU time that the client needs for the other calls.
+   */
+  #refusal: DkvError | undefined;
 
   /**
    * Call when a call with this fixed timeout has found the line full. A fast store fills the line
@@ -53,23 +58,25 @@ export class LoadShedder {
   }
 
   /**
-   * True if a new call with this fixed timeout must not even join the line, whose first call has
-   * waited since `firstStartedMs`. Encoding and keeping calls only to refuse them later would take
-   * the CPU time that the client needs for the other calls.
+   * Returns OVERLOADED if a new call with this fixed timeout must not even join the line, whose
+   * first call has waited since `firstStartedMs`. Encoding and keeping calls only to refuse them
+   * later would take the CPU time that the client needs for the other calls.
    */
-  refusesNew(timeoutMs: number, firstStartedMs: number): boolean {
-    if (timeoutMs > this.#missedMs) return false;
+  refusalOfNew(
+    timeoutMs: number,
+    firstStartedMs: number,
+  ): DkvError | undefined {
+    if (timeoutMs > this.#missedMs) return undefined;
     const nowMs = performance.now();
     this.#forgetIfCalm(nowMs);
     // With a longer wait, the line stands still, and an outage must not prolong the overload.
     const share = (nowMs - firstStartedMs) / this.#missedMs;
     const isExcess = share > ADMISSION_SHARE_MAX && share <= WAIT_SHARE_MAX;
-    if (isExcess) this.#refusedAtMs = nowMs;
-    return isExcess;
+    return this.#refusalIf(isExcess, nowMs);
   }
 
-  /** True if the call must fail with OVERLOADED. `nowMs` is `performance.now()`. */
-  refuses(call: WaitingCall, nowMs: number): boolean {
+  /** Returns OVERLOADED if a call in the line must fail. `nowMs` is `performance.now()`. */
+  refusalOf(call: WaitingCall, nowMs: number): DkvError | undefined {
     const { timeoutMs, leftMs, waitedMs, hasBegun } = call;
     this.#forgetIfCalm(nowMs);
     // Without `waitedMs`, one slow response would refuse all calls, and none would measure again.
@@ -77,8 +84,15 @@ export class LoadShedder {
     if (isLate) this.#missedMs = Math.max(this.#missedMs, timeoutMs);
     const isExcess = !hasBegun && timeoutMs <= this.#missedMs &&
       waitedMs > WAIT_SHARE_MAX * this.#missedMs;
-    if (isLate || isExcess) this.#refusedAtMs = nowMs;
-    return isLate || isExcess;
+    return this.#refusalIf(isLate || isExcess, nowMs);
+  }
+
+  #refusalIf(isRefused: boolean, nowMs: number): DkvError | undefined {
+    if (isRefused) {
+      this.#refusedAtMs = nowMs;
+      this.#refusal ??= overloadedError();
+    } else this.#refusal = undefined;
+    return this.#refusal;
   }
 
   #forgetIfCalm(nowMs: number): void {
@@ -86,7 +100,7 @@ export class LoadShedder {
   }
 }
 
-export function overloadedError(): DkvError {
+function overloadedError(): DkvError {
   const text =
     "The call was not sent: more calls wait in this client than the store can serve within their timeouts";
   return new DkvError("OVERLOADED", text);

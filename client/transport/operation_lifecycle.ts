@@ -21,7 +21,7 @@ import {
   type Response,
 } from "./pending_operation.ts";
 import { checkRoomInLine } from "./line.ts";
-import { type LoadShedder, overloadedError } from "./load_shedder.ts";
+import type { LoadShedder } from "./load_shedder.ts";
 import { finalError, isAnswer } from "./retry.ts";
 import type { SendQueue } from "./send_queue.ts";
 import { SEQUENCES_MAX, type Session } from "./session.ts";
@@ -70,7 +70,7 @@ export interface LifecycleOptions {
   readonly client: ClientState;
   readonly session: Session;
   readonly queue: Pick<SendQueue, "size" | "next" | "push" | "unparkBehind">;
-  readonly shedder: Pick<LoadShedder, "noteFull" | "refusesNew">;
+  readonly shedder: Pick<LoadShedder, "noteFull" | "refusalOfNew">;
   /**
    * Takes over an operation that belongs in another shard, and settles its promise. Without this
    * function, the caller gets WRONG_SHARD.
@@ -86,8 +86,6 @@ export class OperationLifecycle {
   readonly #reroute: LifecycleOptions["reroute"];
   readonly #order = new CallOrder<PendingOperation>();
   #lastId = 0;
-  /** The error that consecutive refused calls share, as in {@linkcode refuse}. */
-  #refusal: DkvError | undefined;
 
   constructor({ client, session, queue, shedder, reroute }: LifecycleOptions) {
     this.#client = client;
@@ -112,13 +110,11 @@ export class OperationLifecycle {
       const { timeoutMs, [STEP_OF]: whole } = options;
       const isPatient = timeoutMs === undefined || whole?.isPatient === true;
       const fixedMs = isPatient ? undefined : whole?.timeoutMs ?? timeoutMs;
-      const isExcess = fixedMs !== undefined && !whole?.hasBegun &&
-        this.#shedder.refusesNew(
-          fixedMs,
-          this.#queue.next?.startedMs ?? Infinity,
-        );
-      if (isExcess) return reject(this.#refusal ??= overloadedError());
-      this.#refusal = undefined;
+      if (fixedMs !== undefined && !whole?.hasBegun) {
+        const firstStartedMs = this.#queue.next?.startedMs ?? Infinity;
+        const refusal = this.#shedder.refusalOfNew(fixedMs, firstStartedMs);
+        if (refusal) return reject(refusal);
+      }
       this.#checkRoom(fixedMs);
       const id = this.#lastId + 1;
       const keys = namesOf(options.targets);

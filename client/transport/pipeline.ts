@@ -40,7 +40,7 @@ import { cannotReach, type ClientCall, noResponse } from "./channel.ts";
 import { closedError, type Connections, type PlainPut } from "./connections.ts";
 import { CHECK_INTERVAL_MS, watchDeadlines } from "./deadline_watcher.ts";
 import type { Endpoint, Endpoints } from "./endpoints.ts";
-import { LoadShedder, overloadedError } from "./load_shedder.ts";
+import { LoadShedder } from "./load_shedder.ts";
 import type { LogPosition } from "./log_positions.ts";
 import { errorOf, responseReader } from "./messages.ts";
 import {
@@ -363,15 +363,15 @@ export class Pipeline {
     const batch: PendingOperation[] = [];
     let bytes = 0;
     let hasWrite = false;
-    let refusal: DkvError | undefined;
     const nowMs = performance.now();
     for (let pending = queue.next; pending; pending = queue.next) {
       if (pending.settled) {
         queue.shift();
         continue;
       }
-      if (this.#isRefused(pending, nowMs)) {
-        this.#lifecycle.refuse(pending, refusal ??= overloadedError());
+      const refusal = this.#refusalOf(pending, nowMs);
+      if (refusal) {
+        this.#lifecycle.refuse(pending, refusal);
         continue;
       }
       // An operation that is too far ahead of the oldest unsettled write stops the queue. If it
@@ -409,14 +409,15 @@ export class Pipeline {
     return batch;
   }
 
-  /** True if the operation is part of an overload's excess, and must fail without being sent. */
-  #isRefused(pending: PendingOperation, nowMs: number): boolean {
+  /** Returns OVERLOADED if the operation is part of an overload's excess, and must not be sent. */
+  #refusalOf(pending: PendingOperation, nowMs: number): DkvError | undefined {
     const { isPatient, attempts, startedMs, deadlineMs, whole } = pending;
-    if (isPatient || attempts > 0) return false;
+    if (isPatient || attempts > 0) return undefined;
     // An operation that has waited for a node, or for a silent store, doesn't show overload.
     const hasWaitedForOthers = this.#heldUpMs >= startedMs &&
       this.#answeredMs > startedMs;
-    return hasWaitedForOthers && this.#shedder.refuses({
+    if (!hasWaitedForOthers) return undefined;
+    return this.#shedder.refusalOf({
       timeoutMs: pending.fixedMs,
       leftMs: deadlineMs - nowMs,
       waitedMs: nowMs - startedMs,
@@ -781,12 +782,12 @@ export class Pipeline {
    * Fails the operations that have timed out, and gives up the streams whose responses are late.
    */
   #checkDeadlines(nowMs: number): void {
-    let refusal: DkvError | undefined;
     for (const pending of this.#unsettled()) {
       if (pending.deadlineMs > nowMs) continue;
-      if (this.#endpoints.current !== null && this.#isRefused(pending, nowMs)) {
-        this.#lifecycle.refuse(pending, refusal ??= overloadedError());
-      } else this.#lifecycle.fail(pending, this.#timeoutError(pending));
+      const hasNode = this.#endpoints.current !== null;
+      const refusal = hasNode ? this.#refusalOf(pending, nowMs) : undefined;
+      if (refusal) this.#lifecycle.refuse(pending, refusal);
+      else this.#lifecycle.fail(pending, this.#timeoutError(pending));
     }
     for (const stream of this.#streams) {
       // A large response is still arriving, which another attempt would have to begin again.
