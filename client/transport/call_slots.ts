@@ -7,6 +7,7 @@
  */
 
 import { SlidingMap } from "../../base/collections/sliding_map.ts";
+import type { DkvError } from "../../base/errors.ts";
 import { performance } from "../../base/time/timer.ts";
 import type { Deadline } from "./deadline.ts";
 import { checkRoomInLine, type Line } from "./line.ts";
@@ -20,6 +21,8 @@ const IN_FLIGHT_MIN = 16;
 
 interface Waiting {
   readonly deadline: Deadline;
+  /** When the call joined the line, by `performance.now()`. */
+  readonly startedMs: number;
   /** Hands the call a slot. */
   readonly give: () => void;
 }
@@ -69,6 +72,8 @@ export class CallSlots {
       });
     };
     if (this.#waiting.size > 0 || !this.#hasSlotFor(deadline)) {
+      const refusal = this.#refusalOfNew(deadline);
+      if (refusal) return Promise.reject(refusal);
       return this.#waitForSlot(deadline).then(runInSlot);
     }
     this.#window.size++;
@@ -91,11 +96,20 @@ export class CallSlots {
     deadline.noteAnswer();
   }
 
+  /** Returns OVERLOADED if the call is part of an overload's excess, and must not join the line. */
+  #refusalOfNew({ fixedMs, hasBegun }: Deadline): DkvError | undefined {
+    const { first } = this.#waiting;
+    if (first === undefined || hasBegun) return undefined;
+    const { startedMs } = this.#waiting.get(first)!;
+    return this.#line.shedder.refusalOfNew(fixedMs, startedMs);
+  }
+
   async #waitForSlot(deadline: Deadline): Promise<void> {
     checkRoomInLine(this.#waiting.size);
     const ticket = ++this.#lastTicket;
+    const startedMs = performance.now();
     const slot = new Promise<void>((give) =>
-      this.#waiting.set(ticket, { deadline, give })
+      this.#waiting.set(ticket, { deadline, startedMs, give })
     );
     try {
       await deadline.waitInLine(slot, [this.#line]);

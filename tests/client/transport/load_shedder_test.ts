@@ -185,21 +185,25 @@ test("a slow answer doesn't hold back a burst after the client has been idle", a
   assertEquals(received, 2001);
 });
 
-test("during an overload, most of the excess fails without waiting", async (scene) => {
-  scene.perTick = 400;
-  await scene.offer(put, { perTick: 800, ticks: 60 });
-  let atOnce = 0;
-  const timed: Call = (kv, n) => {
-    const startMs = performance.now();
-    return put(kv, n).catch((error) => {
-      if (performance.now() === startMs) atOnce++;
-      throw error;
-    });
-  };
-  const ends = await scene.offer(timed, { perTick: 800, ticks: 20 });
-  const { OVERLOADED: refused = 0 } = await scene.count(ends);
-  assertGreater(atOnce, refused / 2);
-});
+for (const name of ["pages", "puts", "transactions"] as const) {
+  test(`during an overload of ${name}, most of the excess fails without waiting`, async (scene) => {
+    const [call, requests, capacity] = LOADS[name];
+    scene.perTick = requests;
+    const perTick = 2 * capacity;
+    await scene.offer(call, { perTick, ticks: 60 });
+    let atOnce = 0;
+    const timed: Call = (kv, n) => {
+      const startMs = performance.now();
+      return call(kv, n).catch((error) => {
+        if (performance.now() === startMs) atOnce++;
+        throw error;
+      });
+    };
+    const ends = await scene.offer(timed, { perTick, ticks: 20 });
+    const { OVERLOADED: refused = 0 } = await scene.count(ends);
+    assertGreater(atOnce, refused / 2);
+  });
+}
 
 test("a burst that fits into its timeout succeeds, also beside a call that doesn't", async (scene) => {
   scene.perTick = 1000;
