@@ -267,10 +267,7 @@ export class Model {
         }
         return { type: "done" };
       case "identify":
-        // Each leader of a new cluster proposes an id of its own, and the first one stays.
-        this.#clusterId ??= request.clusterId;
-        if (request.clusterId !== this.#clusterId) fail("IDENTITY_MISMATCH");
-        return { type: "done" };
+        return this.#identify(request.clusterId);
       case "endSessions": // `tests/sim/oracle.ts` models sessions.
         return { type: "done" };
       case "restore":
@@ -290,6 +287,13 @@ export class Model {
       default:
         throw new Error(`queue_model_test.ts covers ${request.type}`);
     }
+  }
+
+  /** Each leader of a new cluster proposes an id of its own, and the first one stays. */
+  #identify(clusterId: string): Result {
+    this.#clusterId ??= clusterId;
+    if (clusterId !== this.#clusterId) fail("IDENTITY_MISMATCH");
+    return { type: "done" };
   }
 
   /** A lease that has run out takes no renewal and no key, even if its end is still to come. */
