@@ -57,12 +57,6 @@ export const LIMITS = {
    * setting of the same name can lower this limit.
    */
   transactionOperationsMax: CLIENT_LIMITS.transactionOperationsMax,
-  /**
-   * The lowest value of the setting `transactionOperationsMax`. Work that needn't be atomic, such
-   * as an import, goes in transactions of this size, which every cluster accepts.
-   */
-  transactionOperationsSettingMin:
-    CLIENT_LIMITS.transactionOperationsSettingMin,
   /** The comparisons and operations of a transaction and all its nested transactions together. */
   nestedOperationsMax: 30_000,
   /**
@@ -205,8 +199,6 @@ export const LIMITS = {
   indexQueryCursorBytesMax: CLIENT_LIMITS.indexQueryCursorBytesMax,
   /** The entries that a query has read ahead: a few for each alternative, each with its key. */
   indexQueryReadAheadBytesMax: 128 * MIB,
-  /** The records with arrays that one query remembers. It reads further records to count them. */
-  indexQueryRecordsSeenMax: 200_000,
   /** The conditions of one `where`. A field with `not` and another operator counts twice. */
   filterConditionsMax: CLIENT_LIMITS.filterConditionsMax,
   /** The values in all conditions of one `where`. Each can have `indexTupleBytesMax`. */
@@ -217,33 +209,10 @@ export const LIMITS = {
   totalsGroupsMax: CLIENT_LIMITS.totalsGroupsMax,
   /** About how many records a node scans for one request. The client then sends another. */
   scanRecordsMax: 10_000,
-  /** About how much of their values a node reads for one such request. */
-  scanBytesMax: 16 * MIB,
-  /**
-   * The fields of one record that a node tests or adds up, each counted once for each use. It sends
-   * a record with larger fields to the client, which then does that work.
-   */
-  scanFieldBytesMax: 256 * KIB,
   /** This many scanned records count as one request for a database's quota. */
   scannedRecordsPerRequest: 1000,
-  /** The revisions at which a request says that its client has checked an index. */
-  indexCheckRevisionsMax: CLIENT_LIMITS.indexCheckRevisionsMax,
-  /**
-   * The kinds of missing fields that a request calls harmless. A client checks further kinds again.
-   */
-  indexCheckKindsMax: CLIENT_LIMITS.indexCheckKindsMax,
-  /** The records that one step of the build of an index reads. Writes wait for such a step. */
-  indexBuildStepRecords: 500,
-  /** The entries of a dropped index that one step deletes. */
-  indexDeleteStepEntries: 2000,
   /** A range with this many keys in a shard is deleted in one batch, if a transaction could. */
   singleBatchKeysMax: 1000,
-  /** A batch of a delete looks at this many keys, including the keys that it leaves alone. */
-  deleteBatchVisitsMax: 10_000,
-  /** A batch of a larger delete ends once it has deleted this many keys and index entries. */
-  queryDeleteBatchKeys: 1000,
-  /** Such a batch also ends once its keys and values have this size. */
-  queryDeleteBatchBytes: 4 * MIB,
   /** The number of users, and also the number of roles. */
   usersMax: 100_000,
   /** The name of a user or a role. */
@@ -278,15 +247,6 @@ export const LIMITS = {
   reflectionRequestBytesMax: 4 * KIB,
   /** Backups that a node serves at the same time. */
   backupsMax: 64,
-  /** The body of a frame in a backup. */
-  backupFrameBytesMax: 16 * MIB,
-  /** An encoded command. */
-  commandBytesMax: CLIENT_LIMITS.commandBytesMax,
-  /**
-   * One command of a restore. It must hold the largest put or enqueue that any cluster accepts,
-   * together with the put's revisions, or with the message's result and progress.
-   */
-  restoreBytesMax: COMMAND_BYTES + RESULT_BYTES + 16 * KIB,
   /** The body of an HTTP request. */
   httpBodyBytesMax: 8 * MIB,
   /** An encoded Deno KV key, without the prefix that dkv adds. */
@@ -316,19 +276,12 @@ export const LIMITS = {
   idleSessionsMax: 10_000,
   /** By how many the sessions may grow while the disks or the quota are full. */
   fullSessionsMax: 10_000,
-  /**
-   * The closed clients that the store remembers, so that it can refuse late copies of their writes
-   * without affecting other clients.
-   */
-  endedSessionsMax: 10_000,
   /** Results kept in one session. */
   sessionResultsMax: 4096,
   /** The size of one session's results, above which it keeps no further large results. */
   clientResultBytesMax: 32 * MIB,
   /** Results kept in all sessions of a database or shard. They are on disk, outside of quotas. */
   sessionBytesMax: 512 * MIB,
-  /** The memory for the sessions of a database or shard that were used in the last two seconds. */
-  sessionCacheBytes: 64 * MIB,
   /** Passwords waiting to be hashed on one node. */
   passwordsMax: 20_000,
   /**
@@ -417,47 +370,10 @@ export const LIMITS = {
    */
   unsentBytesMax: 64 * MIB,
   /**
-   * The memory for sorting a range of etcd's API by something else than the key. A larger result is
-   * sorted in parts, and the node reads the range once for each part.
-   */
-  sortBytesMax: 48 * MIB,
-  /** A connection may leave this much unread before its next reads wait. */
-  connectionUnsentBytesMax: 8 * MIB,
-  /**
    * etcd's gateway holds the JSON of a unary response back up to this size, to send it as one chunk
    * of HTTP/1.1. All such responses together may take a quarter of `unsentBytesMax`.
    */
   gatewayChunkBytesMax: 4 * MIB,
-  /** Large responses that a node sends at a time. One connection may have a quarter of them. */
-  largeResponsesMax: 128,
-  /**
-   * The requests that a stream still handles after its client has stopped reading the responses.
-   */
-  unreadRequestsMax: 100,
-  /** Lease renewals and requests for watches that one stream handles at a time. */
-  streamInFlightMax: 1024,
-  /** The HTTP/2 window of a client's connection, and of each call on it. */
-  receiveWindowBytes: 4 * MIB,
-  /**
-   * The HTTP/2 window with which a call begins. A larger request must wait for room in
-   * `uploadBytesMax` before the client may send the rest.
-   */
-  initialWindowBytes: 32 * KIB,
-  /**
-   * The HTTP/2 window of a busy stream of requests, unless its connection has `wideWindowBytes`. A
-   * larger message must wait for room in `uploadBytesMax`.
-   */
-  streamWindowBytes: 256 * KIB,
-  /**
-   * The HTTP/2 window with which a call begins if its connection has recently had large requests,
-   * and none of them had to wait. It saves a round trip.
-   */
-  wideWindowBytes: 2 * MIB,
-  /**
-   * The connections whose calls begin with `wideWindowBytes`. Each may send up to
-   * `receiveWindowBytes` for which `uploadBytesMax` has no room.
-   */
-  wideConnectionsMax: 16,
   /** Large requests that a node receives and handles at a time. It may pass on half as much. */
   uploadBytesMax: 32 * MIB,
   /** Large requests that a node receives and handles at a time on one connection. */
@@ -466,25 +382,6 @@ export const LIMITS = {
   listPageEntries: 1000,
   /** The size of the keys and values in a page of `List`. A larger entry gets its own page. */
   listPageBytes: 512 * KIB,
-  /**
-   * The work that other writes may do between a node's check of the quota and the memory for a
-   * write, and the write itself. After more work, the write goes back to be checked again.
-   */
-  uncheckedWorkMax: 100_000,
-  /** A write with no more work than this never goes back, so it passes the writes that do. */
-  smallWriteWorkMax: 32,
-  /**
-   * The rows that a log entry writes, each with 64 bytes more, before its remaining commands move
-   * to a later entry. They also move once the entry has done `transactionWorkMax`.
-   */
-  entryWrittenBytesMax: 8 * MIB,
-  /**
-   * The work of one batch of expired keys. A write whose ranges have more expired keys waits until
-   * these keys are deleted.
-   */
-  expiryBatchWork: 4000,
-  /** How much a watch that is behind reads from disk at a time. */
-  watchSliceBytes: 256 * KIB,
 
   // -------------------------------- Times
 
@@ -516,7 +413,7 @@ export const LIMITS = {
    */
   permissionAgeMsMax: 10_000,
 
-  // -------------------------------- Replication and disk
+  // -------------------------------- Internal limits
 
   /** No command is added to a log entry that has reached this size. */
   batchBytesMax: BATCH_BYTES,
@@ -617,6 +514,112 @@ export const LIMITS = {
    * once would occupy the disk for seconds, and the writes of clients would wait for it.
    */
   freeStepBytes: 8 * MIB,
+
+  // Steps, batches and buffers of requests.
+
+  /**
+   * The lowest value of the setting `transactionOperationsMax`. Work that needn't be atomic, such
+   * as an import, goes in transactions of this size, which every cluster accepts.
+   */
+  transactionOperationsSettingMin:
+    CLIENT_LIMITS.transactionOperationsSettingMin,
+  /** The records that one step of the build of an index reads. Writes wait for such a step. */
+  indexBuildStepRecords: 500,
+  /** The entries of a dropped index that one step deletes. */
+  indexDeleteStepEntries: 2000,
+  /** A batch of a delete looks at this many keys, including the keys that it leaves alone. */
+  deleteBatchVisitsMax: 10_000,
+  /** A batch of a larger delete ends once it has deleted this many keys and index entries. */
+  queryDeleteBatchKeys: 1000,
+  /** Such a batch also ends once its keys and values have this size. */
+  queryDeleteBatchBytes: 4 * MIB,
+  /** The revisions at which a request says that its client has checked an index. */
+  indexCheckRevisionsMax: CLIENT_LIMITS.indexCheckRevisionsMax,
+  /**
+   * The kinds of missing fields that a request calls harmless. A client checks further kinds again.
+   */
+  indexCheckKindsMax: CLIENT_LIMITS.indexCheckKindsMax,
+  /** The records with arrays that one query remembers. It reads further records to count them. */
+  indexQueryRecordsSeenMax: 200_000,
+  /** About how much of the values of records a node reads for one request of a scan. */
+  scanBytesMax: 16 * MIB,
+  /**
+   * The fields of one record that a node tests or adds up, each counted once for each use. It sends
+   * a record with larger fields to the client, which then does that work.
+   */
+  scanFieldBytesMax: 256 * KIB,
+  /** The body of a frame in a backup. */
+  backupFrameBytesMax: 16 * MIB,
+  /** An encoded command. */
+  commandBytesMax: CLIENT_LIMITS.commandBytesMax,
+  /**
+   * One command of a restore. It must hold the largest put or enqueue that any cluster accepts,
+   * together with the put's revisions, or with the message's result and progress.
+   */
+  restoreBytesMax: COMMAND_BYTES + RESULT_BYTES + 16 * KIB,
+  /** The memory for the sessions of a database or shard that were used in the last two seconds. */
+  sessionCacheBytes: 64 * MIB,
+  /**
+   * The closed clients that the store remembers, so that it can refuse late copies of their writes
+   * without affecting other clients.
+   */
+  endedSessionsMax: 10_000,
+  /**
+   * The memory for sorting a range of etcd's API by something else than the key. A larger result is
+   * sorted in parts, and the node reads the range once for each part.
+   */
+  sortBytesMax: 48 * MIB,
+  /** A connection may leave this much unread before its next reads wait. */
+  connectionUnsentBytesMax: 8 * MIB,
+  /** Large responses that a node sends at a time. One connection may have a quarter of them. */
+  largeResponsesMax: 128,
+  /**
+   * The requests that a stream still handles after its client has stopped reading the responses.
+   */
+  unreadRequestsMax: 100,
+  /** Lease renewals and requests for watches that one stream handles at a time. */
+  streamInFlightMax: 1024,
+  /** The HTTP/2 window of a client's connection, and of each call on it. */
+  receiveWindowBytes: 4 * MIB,
+  /**
+   * The HTTP/2 window with which a call begins. A larger request must wait for room in
+   * `uploadBytesMax` before the client may send the rest.
+   */
+  initialWindowBytes: 32 * KIB,
+  /**
+   * The HTTP/2 window of a busy stream of requests, unless its connection has `wideWindowBytes`. A
+   * larger message must wait for room in `uploadBytesMax`.
+   */
+  streamWindowBytes: 256 * KIB,
+  /**
+   * The HTTP/2 window with which a call begins if its connection has recently had large requests,
+   * and none of them had to wait. It saves a round trip.
+   */
+  wideWindowBytes: 2 * MIB,
+  /**
+   * The connections whose calls begin with `wideWindowBytes`. Each may send up to
+   * `receiveWindowBytes` for which `uploadBytesMax` has no room.
+   */
+  wideConnectionsMax: 16,
+  /**
+   * The work that other writes may do between a node's check of the quota and the memory for a
+   * write, and the write itself. After more work, the write goes back to be checked again.
+   */
+  uncheckedWorkMax: 100_000,
+  /** A write with no more work than this never goes back, so it passes the writes that do. */
+  smallWriteWorkMax: 32,
+  /**
+   * The rows that a log entry writes, each with 64 bytes more, before its remaining commands move
+   * to a later entry. They also move once the entry has done `transactionWorkMax`.
+   */
+  entryWrittenBytesMax: 8 * MIB,
+  /**
+   * The work of one batch of expired keys. A write whose ranges have more expired keys waits until
+   * these keys are deleted.
+   */
+  expiryBatchWork: 4000,
+  /** How much a watch that is behind reads from disk at a time. */
+  watchSliceBytes: 256 * KIB,
 } as const;
 
 // ------------------------------------------------------------------ names

@@ -54,7 +54,7 @@ Deno.test("limits: what must fit into something else does", () => {
 
 const ROOT = `${import.meta.dirname}/../../`;
 /** The last part of `LIMITS`, which the reference leaves out. */
-const INTERNAL_TITLE = "Replication and disk";
+const INTERNAL_TITLE = "Internal limits";
 const TABLES_START = "<!-- deno-fmt-ignore-start -->\n";
 
 /** A value in the unit that the name of its limit implies. */
