@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "eb796b591f262acbf2297f39c0cc3a869a278d85e8c10d2a2019e560418ea257";
+export const SOURCES_HASH: string = "2837d8d0a6667678818ee4139adffcb0785b428b12dcfadd5e18eedd2268032e";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `
