@@ -24,6 +24,9 @@
  * kubeadm's clients are other names for `root`, listed in a file beside the node's CA. As users in
  * the store, they would need a second command once the cluster runs.
  *
+ * Wrong passwords slow down the logins from their address and for their name. But at an address
+ * from which a user has logged in before, only guesses of that user's password from there count.
+ *
  * @module
  */
 

@@ -9,6 +9,9 @@
  *
  * The client's pace drives every step, so a backup has only a few pages in memory.
  *
+ * While a node applies more than 200 writes a second, it sends a backup more slowly to leave room
+ * for them.
+ *
  * @module
  */
 

@@ -8,7 +8,13 @@
  * A transaction needs the permissions for both of its branches. A write that returns the previous
  * value also needs the permission to read.
  *
- * @see docs/decisions.md#every-replica-checks-permissions
+ * Leases need a permission to write some keys of the database, and the database's revision is
+ * visible only with some permission for it. As in etcd, `default` requires neither, except from
+ * users of other databases.
+ *
+ * A command in the log names its user, at the cost of a few bytes. So the log decides whether a
+ * write or a change of roles comes first, and all replicas decide alike.
+ *
  * @module
  */
 

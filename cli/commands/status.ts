@@ -1,6 +1,9 @@
 /**
  * The commands that show the state of the nodes, move the leadership, and finish an upgrade.
  *
+ * For the verification of the files, the table says when the oldest of the nodes' last passes
+ * began.
+ *
  * @module
  */
 

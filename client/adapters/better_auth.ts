@@ -62,7 +62,17 @@ export interface DatabaseOptions extends AdapterOptions {
  * must determine the shard, as the default does.
  *
  * A call's cost grows with the table if no index answers its filter or order, because the adapter
- * then compares the rows itself. `docs/frameworks.md` lists these filters.
+ * then compares the rows itself. It reads the whole table, or all rows that an index finds for the
+ * other conditions, for:
+ *
+ * - `contains`, `ends_with`, `ne` and `not_in`;
+ * - conditions that are joined with OR, or that ignore case;
+ * - a range or `starts_with` on `id`;
+ * - a condition or a sort on a field without an index, such as a user's `name` or `createdAt`.
+ *
+ * The fields that Better Auth searches by have indexes, also in its built-in plugins and its
+ * plugins for OAuth and Stripe. An indexed value can have 4 KiB. Indexes answer equality, ranges,
+ * `starts_with`, sorting and counts.
  *
  * If several indexes fit a query, the adapter takes the index that reads the fewest rows. A sort by
  * a field without an index reads all matching rows, and so does a count, unless one index answers

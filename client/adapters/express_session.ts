@@ -34,7 +34,12 @@ export type Callback<Result> = (error: unknown, result?: Result) => void;
 
 const TTL_MS = 24 * 3600 * 1000;
 
-/** Keeps each session as JSON, until its cookie expires. */
+/**
+ * Keeps each session as JSON, until its cookie expires.
+ *
+ * A request that doesn't change its session only renews the session's TTL, and doesn't write the
+ * session again.
+ */
 export class DkvSessionStore extends Store {
   readonly #keys: () => Promise<Keyspace>;
   readonly #ttlMs: number;

@@ -94,7 +94,13 @@ const NEWLINE = 0x0a;
  */
 const BATCH = { first: 8, factor: 4, max: 64, bytes: 8 * 1024 * 1024 };
 
-/** The option `checkpointer` of a graph. Each write is one transaction, and throws its errors. */
+/**
+ * The option `checkpointer` of a graph. Each write is one transaction, and throws its errors.
+ *
+ * A page of a thread's history takes the same time however long the thread is. `DeltaChannel`
+ * stores less than a whole value in each step, but each run must then read all checkpoints since
+ * the channel's last snapshot.
+ */
 export class DkvSaver extends BaseCheckpointSaver {
   readonly #keys: () => Promise<Keyspace>;
 

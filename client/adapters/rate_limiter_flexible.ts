@@ -51,7 +51,12 @@ const OPTIONS = (
   "inMemoryBlockOnConsumed inMemoryBlockDuration insuranceLimiter"
 ).split(" ");
 
-/** Counts the points of each key. The library calls the methods that begin with `_`. */
+/**
+ * Counts the points of each key. The library calls the methods that begin with `_`.
+ *
+ * With `rejectIfRedisNotReady`, calls fall back as soon as the client finds no node that has a
+ * leader. The limiter uses dkv again within two seconds after the cluster is back.
+ */
 export class RateLimiterDkv extends Base {
   readonly #keys: () => Promise<Keyspace>;
   readonly #rejectsIfNotReady: boolean;

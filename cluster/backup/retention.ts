@@ -1,6 +1,8 @@
 /**
  * Deletes the files of `dkv backup --follow` that its retention period no longer needs.
  *
+ * A file is deleted only when the command's own clock and the nodes' clocks agree that it is old.
+ *
  * @module
  */
 

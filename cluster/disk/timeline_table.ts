@@ -7,6 +7,10 @@
  * The timeline is derived from the replicated state and never affects it. Each block names the
  * entry that precedes it, so that a reader notices a gap.
  *
+ * The renewal of a lease or a TTL takes about 20 bytes plus its key, which no quota counts. The
+ * size of the history that `dkv status` shows leaves out the renewals, and the index by which a
+ * node finds the versions.
+ *
  * @module
  */
 

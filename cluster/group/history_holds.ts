@@ -16,6 +16,9 @@
  * once their read has lasted two seconds. But the pins of a backup ignore the quota, because a
  * database near its quota would otherwise have no backups.
  *
+ * If the node of a list with `allowStale` is cut off, the other nodes keep the list's versions only
+ * if the client can reach one of them.
+ *
  * @see docs/decisions.md#a-hold-delays-the-compaction
  * @module
  */

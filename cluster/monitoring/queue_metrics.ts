@@ -1,6 +1,10 @@
 /**
  * The depth, age, listeners and totals of the queues in the groups that a node leads.
  *
+ * The queues without series of their own appear as the queue `(others)`. It has the sum of their
+ * messages, their longest wait, the fewest listeners among the queues that have waited longest, and
+ * no counters.
+ *
  * @module
  */
 

@@ -16,6 +16,9 @@
  * No flag forces the removal of a member that a group needs, because an empty directory may only be
  * a wrong `--data`. An operator deletes the lost database instead.
  *
+ * The status, the console, `dkv_failures_tolerated` and the refusals of `dkv member` all use this
+ * count, and notice a change within about a second.
+ *
  * @module
  */
 

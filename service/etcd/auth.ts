@@ -1,6 +1,9 @@
 /**
  * etcd's `Auth` service: users, roles, and logins with a password.
  *
+ * Unlike in etcd, `AuthEnable` increases `authRevision`, and the headers of responses have the
+ * revision 0 for callers who may not use the database.
+ *
  * @module
  */
 

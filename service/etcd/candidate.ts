@@ -7,6 +7,8 @@
  * call that finds the key takes it over by writing it, and the store lets a call delete the key
  * only if nobody has written it since.
  *
+ * Unlike in etcd, a repeated call therefore raises the key's version.
+ *
  * @module
  */
 

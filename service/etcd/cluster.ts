@@ -5,6 +5,9 @@
  * at that address, dkv adds it by its name. Otherwise, the address serves as its name until the
  * node joins.
  *
+ * If a learner hasn't caught up, its promotion waits, and fails only when the request times out. A
+ * removed node stops once a voter confirms the removal, and doesn't join again by itself.
+ *
  * @module
  */
 

@@ -2,6 +2,8 @@
  * The errors of etcd 3.5 and the mapping of dkv's errors to them. etcd's clients recognize an error
  * by its gRPC status and exact message, so both must stay as they are in etcd.
  *
+ * Calls end with exactly the trailers of etcd, which eetcd, the client of RabbitMQ, needs.
+ *
  * @module
  */
 

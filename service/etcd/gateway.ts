@@ -14,6 +14,8 @@
  * - Large requests with a `Content-Length` wait for each other. With HTTP/1.1 over TLS, Deno can't
  *   make a client wait, so a node closes connections while their requests exceed 128 MiB together.
  *
+ * While the node is short of memory, a response above 64 KiB already has several chunks.
+ *
  * @module
  */
 

@@ -1,6 +1,17 @@
 /**
  * etcd's `Maintenance` service: the node's status, snapshots, hashes and leadership transfers.
  *
+ * What clients see:
+ *
+ * - In a snapshot, `remaining_bytes` is 1 until the last response.
+ * - On a node without a replica of the client's database, `Status` describes `default`, and the
+ *   hashes and `MoveLeader` fail.
+ * - Each database and shard has its own `cluster_id`, because it has its own Raft term. On a node
+ *   without a replica, logins, member lists and maintenance calls have the id and term of
+ *   `default`.
+ * - A defragmentation gives empty pages back to the file system, and doesn't merge partly used
+ *   pages.
+ *
  * @module
  */
 

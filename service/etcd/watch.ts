@@ -13,6 +13,10 @@
  * election timeouts refuses such calls and streams at once. `Authenticate` ignores the requirement,
  * so that a client with a password resumes its watches during an election.
  *
+ * A watch may start at a compacted revision if it misses no change. If the node can't tell, as for
+ * a missing key among many deleted neighbors, it sends the watch progress notifications even
+ * without `progress_notify`, so that the client resumes from a later revision.
+ *
  * @module
  */
 

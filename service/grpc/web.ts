@@ -5,6 +5,9 @@
  *
  * A login is a token in a header and never a cookie, so other sites can't act as a user.
  *
+ * For a method that takes a stream, a client puts all messages into the request's body. The
+ * response to a `Watch` stays open until the client aborts it, or all its watches have ended.
+ *
  * @module
  */
 

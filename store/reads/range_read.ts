@@ -11,6 +11,10 @@
  * is sorted. If these are too many, it sorts them again, part by part. A read that fits a single
  * step doesn't search the index twice.
  *
+ * To sort a range of etcd's API by version, revision or value, a node reads the range once for
+ * about every 200,000 keys that it returns, and more often if the keys are long. The node's other
+ * large sorts wait meanwhile, and its other long reads may wait, too.
+ *
  * @module
  */
 import { LIMITS } from "../../base/limits.ts";

@@ -14,6 +14,15 @@
  *   index only from heartbeats and later appends
  * - requests for a read index that arrive twice, and a leadership transfer that takes too long
  *
+ * Each scenario limits the timeouts, crashes, proposals, reads and changes of the members. If a
+ * scenario is reported as complete, these rules hold in every run within its bounds:
+ *
+ * - A term has at most one leader, which has every committed entry. Only candidates raise terms.
+ * - Committed entries never change, and are on the disks of a majority.
+ * - Votes and acknowledgements are on disk before they are sent.
+ * - Reads see every write that was committed before they began.
+ * - No assertion of the core fails, and no message is mistaken for a hostile message.
+ *
  * @module
  */
 

@@ -6,6 +6,15 @@
  * detects it. Each assertion of the merge tree and the key index has a mutant that must make this
  * very assertion fail (`tests/store/lsm/mutants.ts`).
  *
+ * The simulator can't show these defects:
+ *
+ * - A follower commits entries beyond the entries that an append has verified. The conflict hints
+ *   nearly always prevent that; the exhaustive search finds it.
+ * - A follower that requests a read index counts as a majority among five. The case is too rare;
+ *   `tests/replicate/scripts/read_index.txt` tests it.
+ * - Short writes, damaged sectors and missing fsyncs. `tests/cluster/disk/` and `deno task torture
+ *   crash` use real files for them.
+ *
  * @module
  */
 
