@@ -50,10 +50,8 @@ import type { OperationDefinition } from "./definition.ts";
 import { checkKey, checkTtl } from "../validate.ts";
 
 const UINT64_BYTES = 8;
-/** How much of a key or value is quoted in an error message. */
+/** How much of a key is quoted in an error message. */
 const SHOWN_BYTES = 40;
-const BEFORE_VALUE_REGEXP =
-  /^The value of key "(?:[^"\\]|\\.)*"[^:]* 64-bit [^:]*/;
 
 export const MODIFY: OperationDefinition<ModifyRequest> = {
   check(request) {
@@ -203,11 +201,10 @@ export function modifiedValue(
   if (current === null) return operand;
   const number = decode(current, encoding);
   if (number === null) {
+    // Errors end up in logs and in sessions, so they never quote the value.
     return errorResult(
       "VALUE_INVALID",
-      `The value of key ${quoted(key)} is not ${nameOf(encoding)}: ${
-        shown(current, encoding)
-      }`,
+      `The value of key ${quoted(key)} is not ${nameOf(encoding)}`,
     );
   }
   const by = decode(operand, encoding)!;
@@ -219,15 +216,6 @@ export function modifiedValue(
     case "max":
       return by > number ? operand : current.slice();
   }
-}
-
-/**
- * Cuts the stored value off the message of a VALUE_INVALID, because errors end up in logs. The
- * store can't leave the value out itself: the size of a kept result is part of its state, so all
- * releases must compute the same text.
- */
-export function withoutValue(message: string): string {
-  return message.match(BEFORE_VALUE_REGEXP)?.[0] ?? message;
 }
 
 function sum(
@@ -243,9 +231,7 @@ function sum(
   if (isInt64(total)) return fromLatin1(total.toString());
   return errorResult(
     "VALUE_INVALID",
-    `The value of key ${
-      quoted(key)
-    } would overflow a signed 64-bit integer: ${number} + ${by}`,
+    `The value of key ${quoted(key)} would overflow a signed 64-bit integer`,
   );
 }
 
@@ -291,12 +277,6 @@ function nameOf(encoding: ModifyRequestEncoding): string {
   return encoding === "decimal"
     ? "a 64-bit decimal integer"
     : "an 8-byte integer";
-}
-
-function shown(bytes: Uint8Array, encoding: ModifyRequestEncoding): string {
-  return encoding === "uint64le"
-    ? `${bytes.length} bytes`
-    : quoted(String.fromCharCode(...bytes.subarray(0, SHOWN_BYTES + 1)));
 }
 
 /** Quotes a text, shortened if it is long. */

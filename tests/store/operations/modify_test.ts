@@ -106,13 +106,13 @@ Deno.test("modify: a uint64le value may be a view into a larger buffer", () => {
   assertEquals(modifiedValue(add, { current, valueBytesMax: 8 }), uint64(42n));
 });
 
-Deno.test("modify: error messages are short, Latin-1, and name key, value and limit", () => {
+Deno.test("modify: error messages are short, Latin-1, and name the key and the limit", () => {
   const key = "\xff".repeat(4096);
   const cases: [Partial<ModifyOperation>, Uint8Array, string[]][] = [
-    [{ key: "sold" }, bytes("abc"), ['"sold"', '"abc"']],
+    [{ key: "sold" }, bytes("abc"), ['"sold"', "64-bit"]],
     [{ key }, new Uint8Array(5000).fill(255), ["..."]],
-    [{ operand: bytes("2") }, bytes(INT64_MAX), [INT64_MAX, " + 2"]],
-    [{ encoding: "uint64le", operand: uint64(1n) }, bytes("abc"), ["3 bytes"]],
+    [{ operand: bytes("2") }, bytes(INT64_MAX), ["overflow"]],
+    [{ encoding: "uint64le", operand: uint64(1n) }, bytes("abc"), ["8-byte"]],
     [{ function: "append" }, new Uint8Array(30), ["31 bytes", "most 30"]],
     [{ operand: bytes("x\x01") }, bytes("1"), ["operand of add"]],
   ];
@@ -127,6 +127,7 @@ Deno.test("modify: error messages are short, Latin-1, and name key, value and li
     assert("code" in outcome, JSON.stringify(part));
     const { message } = outcome;
     for (const text of says) assert(message.includes(text), message);
+    assert(!/abc|922/.test(message), `It quotes the value: ${message}`);
     assert(message.length < 300, message);
     assert(/^[\x20-\xff]*$/.test(message), message);
   }
