@@ -28,8 +28,10 @@ import { DiskRoom } from "../../../cluster/disk/room.ts";
 import { BackupView } from "../../../cluster/group/backup_view.ts";
 import { ALL_ROWS } from "../../../cluster/group/compaction.ts";
 import { Group } from "../../../cluster/group/group.ts";
+import type { WriteWaiter } from "../../../cluster/group/proposals.ts";
 import { STOPPING } from "../../../cluster/group/leadership.ts";
 import { Membership } from "../../../service/membership.ts";
+import { settleRefused } from "../../../service/refusals.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { put, putEntry } from "../../harness/put_entry.ts";
 import { messageBytes } from "../../../cluster/peer/frame.ts";
@@ -279,17 +281,24 @@ class World {
 
   propose(group: Group, request: Request, options: CallOptions = {}): Call {
     const call: Call = { outcome: null };
-    group.requests.propose(request, {
-      caller: ANONYMOUS,
-      writeId: options.writeId ?? null,
-      timeoutMs: options.timeoutMs ?? 10_000,
-      settle: (outcome) => {
-        assertEquals(call.outcome, null, "two results");
-        if (outcome instanceof DkvError) call.outcome = outcome.code;
-        else if (outcome instanceof Error) throw outcome;
-        else call.outcome = outcome.type === "error" ? outcome.code : "done";
+    group.requests.propose(request, waiterOf(call, options));
+    return call;
+  }
+
+  /** Refuses a browser's write for a quota, and runs the replicas until nothing is left to do. */
+  refuse(group: Group, options: CallOptions): Call {
+    const call: Call = { outcome: null };
+    const reader = { cancelled: false, isPlainHttp: true };
+    settleRefused(
+      new DkvError("QUOTA_EXCEEDED", "No room"),
+      { ...waiterOf(call, options), reader },
+      {
+        group,
+        admission: { isAllowed: () => true },
+        quota: { tryCountRequest: () => true },
       },
-    });
+    );
+    this.run();
     return call;
   }
 
@@ -330,6 +339,21 @@ class World {
     this.sent.push(message);
     if (!this.lost(message)) this.#inFlight.push(message);
   }
+}
+
+/** Notes the outcome of a write in `call`. */
+function waiterOf(call: Call, options: CallOptions): WriteWaiter {
+  return {
+    caller: ANONYMOUS,
+    writeId: options.writeId ?? null,
+    timeoutMs: options.timeoutMs ?? 10_000,
+    settle: (outcome) => {
+      assertEquals(call.outcome, null, "two results");
+      if (outcome instanceof DkvError) call.outcome = outcome.code;
+      else if (outcome instanceof Error) throw outcome;
+      else call.outcome = outcome.type === "error" ? outcome.code : "done";
+    },
+  };
 }
 
 /** An empty disk, or one with the write of a key as its only entry, which is committed. */
@@ -542,6 +566,46 @@ Deno.test("group: a late refusal doesn't count for a write that has gone to the 
   next.receive(world.forwards().at(-1)!);
   world.run();
   assertEquals([write.outcome, world.version("a")], ["done", 1]);
+});
+
+/** All calls with these options are copies of one write. */
+const COPY = { writeId: { client: "browser", sequence: 1, doneBelow: 1 } };
+
+for (const isCommitted of [true, false]) {
+  const when = isCommitted ? "after" : "before";
+  Deno.test(`group: a refusal holds for a late copy if the leader dies ${when} it has replicated the refusal`, () => {
+    const { world, leader, follower, other } = elected();
+    world.lost = ({ from }) => !isCommitted && from === leader.member;
+    const refusal = world.refuse(follower, COPY);
+    assertEquals(refusal.outcome !== null, isCommitted);
+    world.dead.add(leader.member);
+    world.elect();
+    assertEquals(world.finish(refusal), "QUOTA_EXCEEDED");
+    assertEquals(world.finish(world.write(other, "a", COPY)), "QUOTA_EXCEEDED");
+    assertEquals(world.version("a"), 0);
+  });
+}
+
+Deno.test("group: a deposed leader doesn't refuse a write whose copy the next leader has applied", () => {
+  const { world, leader, follower } = elected();
+  world.lost = ({ from, to }) => [from, to].includes(leader.member);
+  const refusal = world.refuse(leader, COPY);
+  assertEquals(world.finish(world.write(follower, "a", COPY)), "done");
+  assertEquals(refusal.outcome, null);
+  world.lost = () => false;
+  assertEquals([world.finish(refusal), world.version("a")], ["done", 1]);
+});
+
+Deno.test("group: a follower doesn't refuse a write whose copy a dead leader has acknowledged", () => {
+  const { world, leader, follower, other } = elected();
+  world.loseAppendsTo(follower);
+  assertEquals(world.finish(world.write(leader, "a", COPY)), "done");
+  world.dead.add(leader.member);
+  world.lost = () => false;
+  const refusal = world.refuse(follower, COPY);
+  assertEquals(refusal.outcome, null);
+  assertEquals(world.elect(), other);
+  assertEquals([world.finish(refusal), world.version("a")], ["done", 1]);
 });
 
 Deno.test("group: writes wait while a full leader hands over to a majority with room", () => {
