@@ -33,7 +33,7 @@ import {
   type RecordedCall,
   writePacked,
 } from "./frozen.ts";
-import { fillVersion15 } from "./version_15.ts";
+import { fillVersion15, upgradeToVersion15 } from "./version_15.ts";
 
 const CENTURY_MS = 100 * 365 * 86_400_000;
 const DAY_MS = 86_400_000;
@@ -301,7 +301,11 @@ async function recordCalls(cluster: TestCluster): Promise<RecordedCall[]> {
 async function freeze(folder: string): Promise<void> {
   rmSync(folder, { recursive: true, force: true });
   Deno.mkdirSync(folder);
-  await using cluster = await TestCluster.start(ONE_NODE);
+  await using cluster = await TestCluster.start({
+    ...ONE_NODE,
+    hasOldVersion: true,
+  });
+  await upgradeToVersion15(cluster);
   await using client = await connect(cluster.addresses);
   // Holds the leases and locks until all files are written.
   await using stack = new AsyncDisposableStack();

@@ -1,78 +1,181 @@
 /**
- * The part of a frozen sample that depends on the entries and rules of cluster version 15. It has a
- * database of its own, so that the checks of the other databases hold for all samples.
+ * The part of a frozen sample that depends on the entries and rules of cluster version 15. Most of
+ * it has a database of its own, so that the checks of the other databases hold for all samples.
+ *
+ * Each new field and command of the log decides the result of some write here. So a node that
+ * replays the sample's journal without one of these rules ends with other keys.
  *
  * @module
  */
 
 import { assertEquals } from "@std/assert";
 import { z } from "zod";
+import { Admin } from "../../client/admin.ts";
+import { toBytes } from "../../client/calls/keys.ts";
+import { Prefix } from "../../client/calls/prefix.ts";
 import { type Client, connect } from "../../client/client.ts";
+import { History } from "../../client/history.ts";
+import { requestsOf } from "../../client/key_reader.ts";
+import { toIndex, toIndexRange } from "../../client/operations/index_query.ts";
+import { REQUIRED_INDEXES } from "../../client/operations/required_indexes.ts";
+import { INDEXES_DELETE_MATCHES } from "../../proto/generated/kvstore_client.ts";
 import { rejectsWith } from "../client/helpers.ts";
-import type { TestCluster } from "../harness/cluster.ts";
+import { eventually, type TestCluster } from "../harness/cluster.ts";
+import { type Send, WriteProxy } from "../harness/write_proxy.ts";
 
-const SHOP = { database: "shop", timeoutMs: 60_000 };
+const PATIENT = { timeoutMs: 60_000 };
+const SHOP = { ...PATIENT, database: "shop" };
 const CENTURY_MS = 100 * 365 * 86_400_000;
+const EMAILS = {
+  prefix: "member:",
+  name: "email",
+  fields: ["email"],
+  unique: true,
+};
+const NO_PREFIX = new Prefix("");
+const UNCHANGED = (old: object) => old;
+
+/** Stores a member only if the index has no doubtful record for a client that has checked none. */
+function putIfSure(kv: Client, name: string, { upgrades = 0 } = {}) {
+  const check = { upgrades, revisions: [], harmlessKinds: [] };
+  const required = {
+    ...PATIENT,
+    [REQUIRED_INDEXES]: [{ ...toIndex(EMAILS, NO_PREFIX), check }],
+  };
+  return kv.put(`member:${name}`, JSON.stringify({ email: name }), required);
+}
 
 /** Has an upgrade that changes nothing, so a client's check leaves a mark in the index. */
 function accountsOf(kv: Client, plan: z.ZodType<string | undefined>) {
   return kv.collection("account:", z.object({ plan }), {
-    upgrades: [(old: object) => old],
+    upgrades: [UNCHANGED],
     indexes: { plan: {} },
   });
 }
 
+function billsOf(kv: Client) {
+  return kv.collection("bill:", z.object({ cents: z.array(z.number()) }), {
+    indexes: { cents: {} },
+  });
+}
+
+/** Finalizes the upgrade of a new cluster, after which an older index gets its doubts. */
+export async function upgradeToVersion15(cluster: TestCluster): Promise<void> {
+  await using kv = await connect(cluster.addresses, PATIENT);
+  await kv.indexes.create(EMAILS);
+  await new Admin(kv).finalizeUpgrade();
+  // The store refuses this put until the index has its doubts.
+  await eventually(
+    "the doubts",
+    () => putIfSure(kv, "upgraded"),
+  );
+}
+
 export async function fillVersion15(cluster: TestCluster): Promise<void> {
-  await using root = await connect(cluster.addresses);
+  await using root = await connect(cluster.addresses, PATIENT);
   await root.databases.create(SHOP.database);
   await using kv = await connect(cluster.addresses, SHOP);
-
-  for (const name of ["closed", "reopened"]) {
-    await kv.put(`${name}/old`, "");
-    await kv.tenants.erase(name);
-  }
-  await kv.tenants.reopen("reopened");
-  await kv.put("reopened/new", "");
-  await rejectsWith("TENANT_ERASED", kv.put("closed/new", ""));
-
-  for (const id of [1, 2]) await kv.put(`twins/user/${id}`, '{"email":"a"}');
-  const users = kv.tenants.collection(
-    "user/",
-    z.object({ email: z.string() }),
-    {
-      indexes: { email: { unique: true } },
-    },
-  );
-  assertEquals(await users.ready(), ["twins"]);
-  await kv.put("twins/user/2", '{"email":"a","isEdited":true}');
-
-  await kv.put("account:1", "{}");
-  await accountsOf(kv, z.string().optional()).by("plan").count();
+  await fillErasedTenants(kv);
+  await fillFailedTenants(kv);
+  await fillDoubts(kv);
 
   const queue = kv.queue("reminders");
   await queue.enqueue("", { id: "promoted", delayMs: CENTURY_MS });
   await queue.promote("promoted");
 
-  // Over `fetch`, a refusal for a quota is a command in the log.
+  // Over `fetch`, a refusal for a quota is a command in the log, and holds for a late copy.
+  await using proxy = new WriteProxy(cluster.addresses[0]!);
+  await using web = await connect(proxy.url, SHOP);
+  let sendCopy: Send | undefined;
   await root.databases.setQuota(SHOP.database, { keys: 1 });
-  await using web = await connect(`http://${cluster.addresses[0]}`, SHOP);
+  proxy.onNextWrite = (send) => (sendCopy = send)();
   await rejectsWith("QUOTA_EXCEEDED", web.put("refused", ""));
   await root.databases.setQuota(SHOP.database, { keys: 1000 });
+  await sendCopy!();
+}
+
+/** An erase closes a name, and `reopen` or a revert opens it. */
+async function fillErasedTenants(kv: Client): Promise<void> {
+  const { revision: since } = await kv.put("reverted/old", "");
+  for (const name of ["closed", "reopened"]) await kv.put(`${name}/old`, "");
+  for (const name of ["closed", "reopened", "reverted"]) {
+    await kv.tenants.erase(name);
+  }
+  await kv.tenants.reopen("reopened");
+  await new History(kv).revert({ prefix: "reverted/", since });
+  for (const name of ["reopened", "reverted"]) await kv.put(`${name}/new`, "");
+  await rejectsWith("TENANT_ERASED", kv.put("closed/new", ""));
+}
+
+/** A failed index for all tenants accepts the faults that its records have already. */
+async function fillFailedTenants(kv: Client): Promise<void> {
+  for (const id of [1, 2]) await kv.put(`twins/user/${id}`, '{"email":"a"}');
+  await kv.put("odd/user/1", '{"email":{}}');
+  const users = kv.tenants.collection(
+    "user/",
+    z.object({ email: z.string() }),
+    { indexes: { email: { unique: true } } },
+  );
+  assertEquals(await users.ready(), ["odd", "twins"]);
+  await kv.put("twins/user/2", '{"email":"a","isEdited":true}');
+  await kv.put("odd/user/1", '{"email":{},"isEdited":true}');
+}
+
+/** A new index tracks doubts, which decide whether a write with a check is accepted. */
+async function fillDoubts(kv: Client): Promise<void> {
+  await kv.indexes.create(EMAILS);
+  await putIfSure(kv, "sure");
+  const { revision } = await kv.put("member:gap", "{}");
+  await rejectsWith("INDEX_UNCHECKED", putIfSure(kv, "unchecked"));
+
+  // The query matches all members, but the delete names only one.
+  const range = toIndexRange({ index: EMAILS }, NO_PREFIX);
+  const only = { keys: [toBytes("member:gap")], revision };
+  await requestsOf(kv).ownerOfIndex(range.index)
+    .write(INDEXES_DELETE_MATCHES, { range, all: true, only }, {});
+
+  // The query makes the index track the upgrade, and stores its check of the older record.
+  await kv.collection("member:", undefined, {
+    upgrades: [UNCHANGED],
+    indexes: { email: { unique: true } },
+  }).by("email").count();
+  await putIfSure(kv, "marked", { upgrades: 1 });
+
+  await kv.put("account:1", "{}");
+  await accountsOf(kv, z.string().optional()).by("plan").count();
+
+  // Two equal elements have only one entry, so the index must note that it has arrays.
+  await billsOf(kv).put("1", { cents: [1] });
+  await billsOf(kv).put("2", { cents: [5, 5] });
 }
 
 export async function checkVersion15(cluster: TestCluster): Promise<void> {
+  await using root = await connect(cluster.addresses, PATIENT);
+  const members = await root.list({ prefix: "member:" }).toArray();
+  assertEquals(members.map(({ key }) => key), ["member:upgraded"]);
+
   await using kv = await connect(cluster.addresses, SHOP);
   assertEquals(await Array.fromAsync(kv.list(), ({ key }) => key), [
     "account:1",
+    "bill:1",
+    "bill:2",
+    "member:marked",
+    "member:sure",
+    "odd/user/1",
     "reopened/new",
+    "reverted/new",
+    "reverted/old",
     "twins/user/1",
     "twins/user/2",
   ]);
-  assertEquals((await kv.get("twins/user/2"))?.json(), {
-    email: "a",
-    isEdited: true,
-  });
+  const edited = await kv.getMany(["odd/user/1", "twins/user/2"]);
+  assertEquals(edited.map((entry) => entry?.json()), [
+    { email: {}, isEdited: true },
+    { email: "a", isEdited: true },
+  ]);
   const withDefault = accountsOf(kv, z.string().default("free"));
   await rejectsWith("INDEX_STALE", withDefault.by("plan").count());
+  const [bills] = await billsOf(kv).by("cents").totals({ of: "cents" });
+  assertEquals(bills?.sum, 11);
   assertEquals((await kv.queue("reminders").get("promoted"))?.state, "ready");
 }
