@@ -210,7 +210,7 @@ export const ERROR_TABLE = {
     advice:
       "make the change by hand, or first undo the later changes of that key",
   },
-  /** The tenant was erased, and takes no keys or jobs while the history has its old keys. */
+  /** The tenant was erased, and accepts no new keys or jobs until the history drops its keys. */
   TENANT_ERASED: {
     class: "precondition",
     grpc: 9,

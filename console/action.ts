@@ -28,7 +28,7 @@ export interface Action {
   readonly title: string;
   /** The text of the button. */
   readonly verb: string;
-  /** Only a user who has this gets the button. Default: the role root. */
+  /** The role or permission without which the button is hidden. Default: the role root. */
   readonly needs?: Need;
   readonly about?: ComponentChildren;
   readonly isDestructive?: true;

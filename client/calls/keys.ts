@@ -232,8 +232,6 @@ export function keyAfter(key: Uint8Array): Uint8Array {
   return after;
 }
 
-export { fromBase64Url, toBase64Url } from "../../base/encoding/base64.ts";
-
 /**
  * The name of a key: a string with one character for each of its bytes (Latin-1). Unlike keys,
  * names can be looked up in a `Map`, and they sort like the bytes.

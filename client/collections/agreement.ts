@@ -73,9 +73,11 @@ export class Agreement implements CollectionIndexes {
   // ---------------------------------------------------------------- reads
 
   /**
-   * Notes a record that a read shows to disagree. One record stands for all records with the same
-   * missing fields, which is wrong if only one branch of a union has a default. The read itself is
-   * never refused.
+   * Marks an index as stale if a read has added a default that changes the record's entries. The
+   * read itself is never refused.
+   *
+   * A check reads only one of the records that lack the same fields. If only one branch of a union
+   * has the default, the check can pass, and nothing else would reveal the stale index.
    */
   noteRead(json: StoredJson, { whole, added }: ReadValue): void {
     if (added.length === 0) return;

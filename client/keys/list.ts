@@ -9,6 +9,7 @@
  * @module
  */
 
+import { fromBase64Url, toBase64Url } from "../../base/encoding/base64.ts";
 import { compareBytes } from "../../base/encoding/byte_order.ts";
 import { encode } from "../../base/encoding/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
@@ -27,13 +28,11 @@ import type {
 import { type HeldState, HistoryHold } from "./history_hold.ts";
 import {
   foreignCursor,
-  fromBase64Url,
   isEmptyRange,
   keyAfter,
   type KeyRange,
   KEYS,
   type Keys,
-  toBase64Url,
   toKeys,
   toRange,
 } from "../calls/keys.ts";

@@ -100,8 +100,10 @@ export interface IndexFilter {
   readonly anyOf?: readonly (FieldValue | readonly FieldValue[])[] | undefined;
   /** Instead of `range`: the text with which the next field begins. */
   readonly startsWith?: string | undefined;
-  /** The values of the next field. Only values of the type of the bounds match, and bounds of two
-   * types fail with INDEX_INVALID. */
+  /**
+   * The values of the next field. Only values of the type of the bounds match, and bounds of two
+   * types fail with INDEX_INVALID.
+   */
   readonly range?: RangeBounds<FieldValue> | undefined;
 }
 

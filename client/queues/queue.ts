@@ -118,9 +118,9 @@ export type ScheduleOptions =
       /**
        * The zone of `cron`, such as `Europe/Berlin` or `+05:30`. Default: UTC.
        *
-       * Where the clocks skip from 2:00 to 3:00, `30 2,14 * * *` runs at 3:00 and 14:30, and `30 *
-       * * * *` at 1:30 and 3:30. Where they repeat that hour, the first runs at the first 2:30, and
-       * the second at both. Two times that fall on one instant give one message.
+       * Where the clocks skip from 2:00 to 3:00, `30 2,14 * * *` runs at 3:00 and 14:30, and the
+       * hourly `30 * * * *` at 1:30 and 3:30. Where they repeat that hour, the former runs only at
+       * the first 2:30, and the latter at both. Two times on one instant give one message.
        */
       readonly timeZone?: string;
       readonly everyMs?: never;

@@ -5,10 +5,13 @@
  * later. Waiting adds nothing to the store, and later messages with the same ordering key stay
  * blocked.
  *
- * Giving the message back would write history when there is no room, and the next message would be
- * refused, too, after its handler has had its effects. Only under a rate limit does the message go
- * back, because each start needs a delivery. Listeners and their commits may exceed each limit of
- * room by a fixed margin (`hasMargin` in `store/users/footprint.ts`).
+ * Returning the message to its queue would be a write, for which the store has no room. The
+ * listener would then get the next message, whose handler would cause its effects outside dkv and
+ * be refused, too. Only a queue with a rate limit gets the message back, because the limit counts
+ * deliveries, so each run needs one.
+ *
+ * So that a full store can still finish jobs, listeners and their commits may exceed the quota and
+ * the limits of the disks by a fixed margin (`hasMargin` in `store/users/footprint.ts`).
  *
  * The price: once refused jobs fill its `concurrency`, the listener of an ordinary queue runs no
  * other jobs, even if these would fit. A handler that is refused for hours repeats its effects

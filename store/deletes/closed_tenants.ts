@@ -176,8 +176,8 @@ function tenantOfQueue(queue: Key): Key {
 function closedError(prefix: Key, { valueBytes }: KeyVersion): ErrorResult {
   const name = printableKey(prefix.slice(0, -1));
   const reason = valueBytes === 0
-    ? "was erased, and takes no keys or jobs while the history has its old keys"
-    : "takes no keys or jobs, because its erase has begun and isn't finished";
+    ? "was erased, so it accepts no new keys or jobs until the history has dropped its old keys"
+    : "is partly erased, so it accepts no new keys or jobs";
   return errorResult(
     "TENANT_ERASED",
     `The tenant ${name} ${reason}. To use the name now, call tenants.reopen(name), or run dkv tenant reopen`,

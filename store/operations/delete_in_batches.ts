@@ -93,14 +93,14 @@ function* deleteIfSmall(
       ++visited > limits.deleteBatchVisitsMax || bytes > limits.derivedBytesMax;
     if (isLarge || budget.refusal !== null) return null;
   }
-  const tuples = [];
+  const parsed = [];
   for (const [at, record] of found.entries()) {
-    tuples.push(yield* reserveDelete(record, store, { isKeyFree: at === 0 }));
+    parsed.push(yield* reserveDelete(record, store, { isKeyFree: at === 0 }));
     if (budget.refusal !== null) return null;
   }
   for (const [at, record] of found.entries()) {
     if (keys.stepBudget.meter(WORK.row)) yield;
-    keys.deleteRecord(record, revision, { oldParsed: tuples[at] });
+    keys.deleteRecord(record, revision, { oldParsed: parsed[at] });
     if (keys.hasUpkeep) yield* keys.finishUpkeep();
   }
   return { deleted: found.length, next: null };

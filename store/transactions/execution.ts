@@ -558,9 +558,9 @@ export class Execution {
     if (this.budget.meter(WORK.lookup)) yield;
     if (isOneKey(range)) {
       const record = this.mvcc.find(range.start);
-      const tuples = record &&
+      const parsed = record &&
         (yield* reserveDelete(record, store, { isKeyFree: true }));
-      if (tuples) (this.#deletedRecords ??= new Map()).set(range.start, tuples);
+      if (parsed) (this.#deletedRecords ??= new Map()).set(range.start, parsed);
       return;
     }
     const isOwned = store.ownership.currentFilter;
