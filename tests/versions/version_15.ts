@@ -1,6 +1,6 @@
 /**
- * The part of a frozen sample that depends on the entries and rules of cluster version 15. Most of
- * it has a database of its own, so that the checks of the other databases hold for all samples.
+ * The part of a frozen sample that depends on the entries and rules of cluster version 15. It has a
+ * database of its own, so that the checks of the other databases hold for all samples.
  *
  * Each new field and command of the log decides the result of some write here. So a node that
  * replays the sample's journal without one of these rules ends with other keys.
@@ -26,23 +26,20 @@ import { type Send, WriteProxy } from "../harness/write_proxy.ts";
 const PATIENT = { timeoutMs: 60_000 };
 const SHOP = { ...PATIENT, database: "shop" };
 const CENTURY_MS = 100 * 365 * 86_400_000;
-const EMAILS = {
-  prefix: "member:",
-  name: "email",
-  fields: ["email"],
-  unique: true,
-};
 const NO_PREFIX = new Prefix("");
 const UNCHANGED = (old: object) => old;
 
-/** Stores a member only if the index has no doubtful record for a client that has checked none. */
-function putIfSure(kv: Client, name: string, { upgrades = 0 } = {}) {
+/** Stores a record only if its index has no doubt for a client that has checked nothing. */
+function putIfSure(kv: Client, key: string, { upgrades = 0 } = {}) {
+  const [prefix, email] = key.split(":");
+  const index = toIndex(emailsOf(`${prefix}:`), NO_PREFIX);
   const check = { upgrades, revisions: [], harmlessKinds: [] };
-  const required = {
-    ...PATIENT,
-    [REQUIRED_INDEXES]: [{ ...toIndex(EMAILS, NO_PREFIX), check }],
-  };
-  return kv.put(`member:${name}`, JSON.stringify({ email: name }), required);
+  const required = { ...PATIENT, [REQUIRED_INDEXES]: [{ ...index, check }] };
+  return kv.put(key, JSON.stringify({ email }), required);
+}
+
+function emailsOf(prefix: string) {
+  return { prefix, name: "email", fields: ["email"], unique: true };
 }
 
 /** Has an upgrade that changes nothing, so a client's check leaves a mark in the index. */
@@ -59,22 +56,27 @@ function billsOf(kv: Client) {
   });
 }
 
-/** Finalizes the upgrade of a new cluster, after which an older index gets its doubts. */
+/**
+ * Creates an index in a cluster of version 14, and finalizes the upgrade. A full quota keeps the
+ * index from getting its doubts at once. Otherwise, that step would have left the journal by the
+ * time the sample is written.
+ */
 export async function upgradeToVersion15(cluster: TestCluster): Promise<void> {
-  await using kv = await connect(cluster.addresses, PATIENT);
-  await kv.indexes.create(EMAILS);
-  await new Admin(kv).finalizeUpgrade();
-  // The store refuses this put until the index has its doubts.
-  await eventually(
-    "the doubts",
-    () => putIfSure(kv, "upgraded"),
-  );
-}
-
-export async function fillVersion15(cluster: TestCluster): Promise<void> {
   await using root = await connect(cluster.addresses, PATIENT);
   await root.databases.create(SHOP.database);
   await using kv = await connect(cluster.addresses, SHOP);
+  await kv.indexes.create(emailsOf("veteran:"));
+  await kv.put("veteran:old", '{"email":"old"}');
+  await root.databases.setQuota(SHOP.database, { keys: 1 });
+  await new Admin(root).finalizeUpgrade();
+}
+
+/** Call after {@linkcode upgradeToVersion15}. */
+export async function fillVersion15(cluster: TestCluster): Promise<void> {
+  await using root = await connect(cluster.addresses, PATIENT);
+  await using kv = await connect(cluster.addresses, SHOP);
+  await root.databases.setQuota(SHOP.database, { keys: 1000 });
+  await eventually("the doubts", () => putIfSure(kv, "veteran:new"));
   await fillErasedTenants(kv);
   await fillFailedTenants(kv);
   await fillDoubts(kv);
@@ -123,13 +125,13 @@ async function fillFailedTenants(kv: Client): Promise<void> {
 
 /** A new index tracks doubts, which decide whether a write with a check is accepted. */
 async function fillDoubts(kv: Client): Promise<void> {
-  await kv.indexes.create(EMAILS);
-  await putIfSure(kv, "sure");
+  await kv.indexes.create(emailsOf("member:"));
+  await putIfSure(kv, "member:sure");
   const { revision } = await kv.put("member:gap", "{}");
-  await rejectsWith("INDEX_UNCHECKED", putIfSure(kv, "unchecked"));
+  await rejectsWith("INDEX_UNCHECKED", putIfSure(kv, "member:unchecked"));
 
   // The query matches all members, but the delete names only one.
-  const range = toIndexRange({ index: EMAILS }, NO_PREFIX);
+  const range = toIndexRange({ index: emailsOf("member:") }, NO_PREFIX);
   const only = { keys: [toBytes("member:gap")], revision };
   await requestsOf(kv).ownerOfIndex(range.index)
     .write(INDEXES_DELETE_MATCHES, { range, all: true, only }, {});
@@ -139,7 +141,7 @@ async function fillDoubts(kv: Client): Promise<void> {
     upgrades: [UNCHANGED],
     indexes: { email: { unique: true } },
   }).by("email").count();
-  await putIfSure(kv, "marked", { upgrades: 1 });
+  await putIfSure(kv, "member:marked", { upgrades: 1 });
 
   await kv.put("account:1", "{}");
   await accountsOf(kv, z.string().optional()).by("plan").count();
@@ -150,10 +152,6 @@ async function fillDoubts(kv: Client): Promise<void> {
 }
 
 export async function checkVersion15(cluster: TestCluster): Promise<void> {
-  await using root = await connect(cluster.addresses, PATIENT);
-  const members = await root.list({ prefix: "member:" }).toArray();
-  assertEquals(members.map(({ key }) => key), ["member:upgraded"]);
-
   await using kv = await connect(cluster.addresses, SHOP);
   assertEquals(await Array.fromAsync(kv.list(), ({ key }) => key), [
     "account:1",
@@ -167,6 +165,8 @@ export async function checkVersion15(cluster: TestCluster): Promise<void> {
     "reverted/old",
     "twins/user/1",
     "twins/user/2",
+    "veteran:new",
+    "veteran:old",
   ]);
   const edited = await kv.getMany(["odd/user/1", "twins/user/2"]);
   assertEquals(edited.map((entry) => entry?.json()), [
