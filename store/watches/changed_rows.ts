@@ -1,10 +1,10 @@
 /**
  * Finds the rows with the changes of a range, for a watcher that is behind. There are two ways:
  * scan all rows, or ask the key index for the positions of each changed key. A scan is faster if
- * most changes are in the range, which isn't known in advance. So the search scans until the rows
- * of other keys have cost as much as the index would, and then uses the index. If very many keys
- * have changed, or if the disk is slow, it only scans, because it couldn't ask for all keys in one
- * step.
+ * most changes are in the range, which isn't known in advance. So the search scans while that is
+ * true. It then lists the changed keys, scans on until the rows of other keys have cost as much as
+ * the index would, and then uses the index. If very many keys have changed, or if the disk is slow,
+ * it only scans, because it couldn't ask for all keys in one step.
  *
  * @module
  */
@@ -50,33 +50,34 @@ export function* changedRows(
   store: ChangedRowsNeeds,
 ): Generator<VersionMeta> {
   const rest = { ...search };
-  const keys = changedKeys(search, store);
+  // Listing the changed keys can take longer than scanning a whole page.
+  if (yield* scan(rest, store, { surplusMax: 1 })) return;
+  const keys = changedKeys(rest, store);
   if (keys !== null) {
-    const otherRowsMax = keys.length;
-    if (rest.position > 0 && (yield* scan(rest, store, { otherRowsMax }))) {
-      return;
-    }
+    if (yield* scan(rest, store, { surplusMax: keys.length })) return;
     if (yield* lookUp(keys, rest, store)) return;
   }
   rest.position ||= firstPositionOf(rest.revision, store);
-  yield* scan(rest, store, { otherRowsMax: Infinity });
+  yield* scan(rest, store, { surplusMax: Infinity });
 }
 
 /**
- * Yields all rows, and advances `rest`. Returns false if it has met too many rows of other keys.
+ * Yields all rows, and advances `rest`. Returns false if the position is unknown, or once the rows
+ * of other keys outnumber those of the range by `surplusMax`.
  */
 function* scan(
   rest: Mutable<RowSearch>,
   { rows, timer }: ChangedRowsNeeds,
-  { otherRowsMax }: { otherRowsMax: number },
+  { surplusMax }: { surplusMax: number },
 ): Generator<VersionMeta, boolean> {
+  if (rest.position === 0) return false;
   timer.extend();
-  let limit = Math.min(otherRowsMax, SCAN_ROWS.first);
-  for (let otherRows = 0; otherRows < otherRowsMax;) {
+  let limit = Math.min(surplusMax, SCAN_ROWS.first);
+  for (let surplus = 0; surplus < surplusMax;) {
     const scanned = rows.scanVersions(rest.position, limit);
     if (scanned.length === 0) return true;
     for (const row of scanned) {
-      if (!isWithin(rest.range, row.key)) otherRows++;
+      surplus += isWithin(rest.range, row.key) ? -1 : 1;
       yield pass(rest, row);
     }
     limit = Math.min(2 * scanned.length, SCAN_ROWS.max);

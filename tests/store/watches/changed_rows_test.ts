@@ -78,6 +78,33 @@ Deno.test("changed rows: the scan and the index find the same rows, from any rev
   }
 });
 
+Deno.test("changed rows: asks the index only once most rows are of other keys", () => {
+  const { store, rows } = emptyStore();
+  const keys = ["in/", "out/"].flatMap((prefix) =>
+    Array.from(
+      { length: prefix === "in/" ? 100 : 2000 },
+      (_, at) => prefix + at,
+    )
+  );
+  applyEntry(store, keys.map((key) => put(key)));
+  const index = allSteps(KeyIndex.open(rows.pages));
+  let visits = 0;
+  observe(index, "visit", () => visits++);
+  const found = changedRows({
+    range: { start: "in/", end: "in0" },
+    revision: 1,
+    position: 1,
+    count: 16,
+    withValues: false,
+  }, { index, rows, timer: store.timer, mvcc: store.keys });
+  for (const key of keys.slice(0, 100)) {
+    assertEquals(found.next().value.key, key);
+  }
+  assertEquals(visits, 0);
+  assertLess([...found].length, 500);
+  assertEquals(visits, 1);
+});
+
 Deno.test("changed rows: scans if the disk is too slow to read the histories of all keys", () => {
   const sizes = { ...new IndexMemory().sizes, inlineVersionsMax: 1 };
   const rows = new FakeRows(new IndexMemory(1_000_000, sizes));
