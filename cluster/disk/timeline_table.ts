@@ -61,6 +61,11 @@ export interface TimelineRoom {
 export interface Boundary {
   readonly before: Point | null;
   readonly after: Point | null;
+  /**
+   * Some consecutive entries that the search has decoded. If `before` and `after` are in one block,
+   * they are its entries up to `after`. So a caller that goes back in time should look here first.
+   */
+  readonly passed?: readonly Point[];
 }
 
 const BLOCK_EVENTS = 256;
@@ -151,24 +156,25 @@ export class TimelineTable {
   search(isReached: (point: Point) => boolean): Boundary {
     let before: Point | null = null;
     let after: Point | null = null;
+    let passed: Point[] = [];
     /**
      * Updates `before` and `after` from the entries of one block. Returns whether the boundary is
      * inside this block, or must be searched in earlier or later blocks.
      */
     const narrow = (events: Iterable<TimelineEvent>) => {
-      let isEarly = false;
+      passed = [];
       for (const event of events) {
         if (event.type !== "entry") continue;
+        passed.push(event.point);
         if (isReached(event.point)) {
           after = event.point;
-          return isEarly ? "found" : "earlier";
+          return passed.length > 1 ? "found" : "earlier";
         }
         before = event.point;
-        isEarly = true;
       }
-      return isEarly ? "later" : "earlier";
+      return passed.length > 0 ? "later" : "earlier";
     };
-    if (narrow(this.#events) !== "earlier") return { before, after };
+    if (narrow(this.#events) !== "earlier") return { before, after, passed };
     let low = this.#first?.afterIndex ?? 0;
     let high = this.#decode(this.#sql.timelineLast.get())?.lastIndex ?? 0;
     while (low < high) {
@@ -180,7 +186,7 @@ export class TimelineTable {
       if (side === "later") low = block.lastIndex;
       else high = Math.min(middle, block.afterIndex);
     }
-    return { before, after };
+    return { before, after, passed };
   }
 
   /** The approximate size of the table. */

@@ -20,6 +20,7 @@ import { afterChange } from "../../base/outcome.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/resources/work.ts";
 import { findMoment } from "../../cluster/backup/moment.ts";
+import type { Point } from "../../cluster/disk/timeline_block.ts";
 import { startOfHistory } from "../../cluster/group/compaction.ts";
 import {
   checkCount,
@@ -61,7 +62,7 @@ import type { View } from "../../store/reads/view.ts";
 
 /** The most keys or versions on a page. A revert makes one transaction of a page. */
 const PAGE_KEYS = 100;
-/** Finding the time of a version takes about a millisecond. */
+/** Finding the time of a version takes up to a millisecond. */
 const VERSIONS_PER_STEP = 4;
 const DENSITY_PARTS = 60;
 /**
@@ -89,7 +90,7 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
       options,
       function* ({ history, timeline }) {
         const revision = yield* history.lastChange(query);
-        return { revision, timeMs: revision && timeOf(timeline, revision) };
+        return { revision, timeMs: revision && timesIn(timeline)(revision) };
       },
     );
   },
@@ -327,13 +328,25 @@ export function* locateSteps(
   );
 }
 
-/** The Unix time of a revision; 0 if its log entry has been removed from the timeline. */
-function timeOf(timeline: TimelineView, revision: number): number {
-  const { before, after } = timeline.search((point) =>
-    point.revision >= revision
-  );
-  const isKnown = after?.appliedIndex === (before?.appliedIndex ?? 0) + 1;
-  return isKnown ? after.wallTimeMs : 0;
+/**
+ * Returns a function for the Unix time of a revision, which is 0 if its log entry has been removed
+ * from the timeline. A revision shortly before the previous one needs no search.
+ */
+export function timesIn(
+  timeline: Pick<TimelineView, "search">,
+): (revision: number) => number {
+  let passed: readonly Point[] = [];
+  return (revision) => {
+    const isReached = (point: Point) => point.revision >= revision;
+    const at = passed.findIndex(isReached);
+    const found = at > 0
+      ? { before: passed[at - 1], after: passed[at], passed }
+      : timeline.search(isReached);
+    passed = found.passed ?? [];
+    const { before, after } = found;
+    const isKnown = after?.appliedIndex === (before?.appliedIndex ?? 0) + 1;
+    return isKnown ? after.wallTimeMs : 0;
+  };
 }
 
 /**
@@ -364,12 +377,13 @@ function* versionSteps(
 ): Steps<api.VersionsResponse> {
   const versions: api.KeyVersion[] = [];
   const meter = stepsOf(VERSIONS_PER_STEP, timer);
+  const timeOf = timesIn(timeline);
   let bytes = 0;
   for (const version of history.versionsOf(query)) {
     const isFull = versions.length === PAGE_KEYS || bytes >= PAGE_BYTES;
     if (isFull) return { versions, more: true };
     if (version.entry !== null) bytes += sumBytes([version.entry]);
-    versions.push({ ...version, timeMs: timeOf(timeline, version.revision) });
+    versions.push({ ...version, timeMs: timeOf(version.revision) });
     if (meter(1)) yield;
   }
   return { versions, more: false };
