@@ -10,7 +10,11 @@ import { nodeFlags, Subprocess } from "../../cli/launch/launcher.ts";
 import { blocksOf } from "../harness/markdown.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
 import { PackedProject } from "../harness/packed.ts";
-import { followInstallation, installCommandOf } from "./readme_steps.ts";
+import {
+  followInstallation,
+  installCommandOf,
+  startAfresh,
+} from "./readme_steps.ts";
 import { cloneWithShop, createCheckout, runIn } from "./shared_project.ts";
 
 needs(CLUSTER_NEEDS, "readme: it shows the flags of a node", () => {
@@ -30,7 +34,7 @@ needs(CLUSTER_NEEDS, "readme: it shows the flags of a node", () => {
 
 needs(
   [...CLUSTER_NEEDS, "node", "npm"],
-  "readme and tutorial: the installation works in an empty project, and in a clone of that project",
+  "readme and tutorial: the installation works in an empty project, after a fresh start, and in a clone of that project",
   async () => {
     await using dir = await tempDir();
     const project = PackedProject.empty(dir);
@@ -41,6 +45,9 @@ needs(
     assertEquals(ofReadme, install);
     await runIn(project.path, install!);
     await followInstallation(project, "README.md");
+    await followInstallation(project);
+    startAfresh(project);
+    // If any data had survived, the tutorial's program would find its seat taken.
     await followInstallation(project);
 
     await runIn(project.path, "npm install zod; npm pkg set type=module");

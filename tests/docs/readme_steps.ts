@@ -65,6 +65,13 @@ export async function followInstallation(
   await assertConsoleComplete(page.match(/<(http:.*?)>/)![1]!);
 }
 
+/** Deletes the folder that the tutorial names for a fresh start. The cluster must have stopped. */
+export function startAfresh({ path }: PackedProject): void {
+  const [, folder] = Deno.readTextFileSync(ROOT + TUTORIAL).replace(/\s+/g, " ")
+    .match(/To start afresh, stop the cluster and delete `(\w+)\/`/)!;
+  Deno.removeSync(`${path}/${folder}`, { recursive: true });
+}
+
 /** Compares the output of commands with a page's. The first command has started `cluster`. */
 async function follow(
   [start, ...commands]: readonly ShownCommand[],
