@@ -103,6 +103,22 @@ needs(["read"], "readme: CI runs its first two commands", () => {
   }
 });
 
+needs(["read"], "readme: its figures are those of the benchmarks", () => {
+  const tables = read("docs/benchmarks.md").replace(/ +/g, " ");
+  // An earlier table has rows of the same names, for etcd's API.
+  const [, ofClient = ""] = tables.split("**A TypeScript program");
+  const figure = (row: string) =>
+    ofClient.split(`| ${row} | `)[1]?.split(" ")[0];
+  const readme = read("README.md").replace(/\s+/g, " ");
+  const [puts, gets] = [figure("put 256"), figure("get 256")];
+  assertStringIncludes(
+    readme,
+    ` ${puts} puts or ${gets} gets a second, with 256 calls`,
+  );
+  const pause = figure("after `kill -9` of the leader, ms");
+  assertStringIncludes(readme, `A killed leader pauses writes for ${pause} ms`);
+});
+
 needs(
   ["read"],
   "configuration: the example is valid and serves Deno KV",
