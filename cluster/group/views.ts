@@ -19,6 +19,8 @@ import type { Point } from "../disk/timeline_block.ts";
 import type { Boundary } from "../disk/timeline_table.ts";
 import type { RowRemoval } from "./compaction.ts";
 
+export type { Point };
+
 /** What the views need from their replica. `Group` explains each member. */
 export interface ViewedReplica {
   readonly store: Store;

@@ -20,7 +20,6 @@ import { afterChange } from "../../base/outcome.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/resources/work.ts";
 import { findMoment } from "../../cluster/backup/moment.ts";
-import type { Point } from "../../cluster/disk/timeline_block.ts";
 import { startOfHistory } from "../../cluster/group/compaction.ts";
 import {
   checkCount,
@@ -57,7 +56,7 @@ import type { KeyValueService } from "../key_value_service.ts";
 import { namesOf } from "../requester.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
 import { checkRange } from "./requests.ts";
-import type { TimelineView, Views } from "../../cluster/group/views.ts";
+import type { Point, TimelineView, Views } from "../../cluster/group/views.ts";
 import type { View } from "../../store/reads/view.ts";
 
 /** The most keys or versions on a page. A revert makes one transaction of a page. */

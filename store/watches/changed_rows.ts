@@ -63,7 +63,7 @@ export function* changedRows(
 
 /**
  * Yields all rows, and advances `rest`. Returns false if the position is unknown, or once the rows
- * of other keys outnumber those of the range by `surplusMax`.
+ * of other keys outnumber the rows of the range by `surplusMax`.
  */
 function* scan(
   rest: Mutable<RowSearch>,
