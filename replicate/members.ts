@@ -325,10 +325,16 @@ function majorityIndex(
   voters: Ids,
   matchOf: (id: MemberId) => Index,
 ): Index {
-  // In descending order, the element at n / 2 is the highest index that more than half have
-  // reached.
-  const matches = voters.map(matchOf).sort((a, b) => b - a);
-  return matches[voters.length >> 1]!;
+  // Each read and each write comes here. For so few voters, counting is faster than sorting.
+  let highest = 0;
+  for (const candidate of voters) {
+    const index = matchOf(candidate);
+    if (index <= highest) continue;
+    let reached = 0;
+    for (const voter of voters) if (matchOf(voter) >= index) reached++;
+    if (2 * reached > voters.length) highest = index;
+  }
+  return highest;
 }
 
 function checkChange(

@@ -78,7 +78,7 @@ export class ReadRounds {
     if (this.#count >= READS_MAX) return false;
     this.#count += 1;
     if (index === null) this.#postponed.push(read);
-    else this.#unassigned.push({ ...read, index });
+    else this.#unassigned.push({ from: read.from, id: read.id, index });
     return true;
   }
 
@@ -125,12 +125,10 @@ export class ReadRounds {
       configuration,
       (member) => member === id ? this.#round : this.#replied.get(member) ?? 0,
     );
-    const after = this.#waiting.findIndex(({ round }) =>
-      round > this.#confirmed
-    );
-    const taken = this.#waiting
-      .splice(0, after === -1 ? this.#waiting.length : after)
-      .flatMap((waiting) => waiting.reads);
+    const taken: ReadAt[] = [];
+    while ((this.#waiting[0]?.round ?? Infinity) <= this.#confirmed) {
+      for (const read of this.#waiting.shift()!.reads) taken.push(read);
+    }
     this.#count -= taken.length;
     return taken;
   }

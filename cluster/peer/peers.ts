@@ -133,7 +133,8 @@ export class Peers {
   readonly #closed = new Map<string, Set<string>>();
   #loggedReasons = 0;
   #loggingMs = 0;
-  #flushing: ReturnType<typeof setImmediate> | undefined;
+  /** True from a {@linkcode send} until the next {@linkcode flush}. */
+  #isFlushDue = false;
   #ticking: ReturnType<typeof setInterval> | undefined;
   #tickedMs = 0;
   #stopped = false;
@@ -260,19 +261,20 @@ export class Peers {
 
   /**
    * Queues a message for another node. It is sent with the next {@linkcode flush}, or at the latest
-   * at the end of this iteration of the event loop. It is dropped if the node has no address, is
-   * not connected, or is too far behind.
+   * when the running callback has returned. It is dropped if the node has no address, is not
+   * connected, or is too far behind.
    */
   send(nodeId: NodeId, group: string, message: Message): void {
     if (this.#stopped) return;
     this.outbound.get(nodeId)?.send(group, message);
-    this.#flushing ??= setImmediate(() => this.flush());
+    if (this.#isFlushDue) return;
+    this.#isFlushDue = true;
+    queueMicrotask(() => this.#isFlushDue && this.flush());
   }
 
   /** Sends the queued messages. */
   flush(): void {
-    clearImmediate(this.#flushing);
-    this.#flushing = undefined;
+    this.#isFlushDue = false;
     for (const outbound of this.outbound.values()) outbound.flush();
   }
 
@@ -360,7 +362,7 @@ export class Peers {
     if (this.#stopped) return;
     this.#stopped = true;
     clearInterval(this.#ticking);
-    clearImmediate(this.#flushing);
+    this.#isFlushDue = false;
     for (const sender of this.#senders.values()) sender.cancel(shuttingDown());
     for (const call of this.#accepted) call.end(shuttingDown());
     for (const outbound of this.outbound.values()) {
