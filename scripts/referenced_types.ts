@@ -9,6 +9,13 @@
 export type { ERROR_TABLE } from "../base/error_table.ts";
 export type { WriteResult } from "../client/collections/conditional_writes.ts";
 export type {
+  PathOf,
+  PathTo,
+  TotalsOf,
+  WhereOption,
+} from "../client/collections/filter_types.ts";
+export type {
+  ArrayFields,
   CheckedField,
   CheckedIndex,
   CheckedIndexes,
@@ -18,6 +25,7 @@ export type {
   Equals,
   EqualsOption,
   FieldPath,
+  HasArray,
   IndexedAs,
   IndexEquals,
   IndexValues,
@@ -52,6 +60,7 @@ export type {
   QUEUE_PATH,
   QueueTarget,
 } from "../client/operations/queue_message.ts";
+export type { VALUE } from "../client/operations/where.ts";
 export type { OccurrenceOptions } from "../client/queues/queue.ts";
 export type { ResultTypes } from "../client/queues/result_types.ts";
 export type { Holding } from "../client/recipes/candidate.ts";

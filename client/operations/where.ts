@@ -36,7 +36,7 @@ export interface Operators<Value> {
 }
 
 /** The key of a property that exists only as a type. */
-declare const VALUE: unique symbol;
+export declare const VALUE: unique symbol;
 
 /** Operators for one field of a `where`. Only {@linkcode is} makes them. */
 export interface WhereCondition<Value> {

@@ -172,7 +172,9 @@ export class Tx {
 
   /**
    * Scans records for a filter; see `TransactionRun.scan`. Call `noteShown` for each record that
-   * the function gets. @internal
+   * the function gets.
+   *
+   * @internal
    */
   async *scan(scan: Scan): AsyncGenerator<Match> {
     const keys = toKeys(this.#prefix.range(scan.keys));
@@ -356,7 +358,11 @@ export class Tx {
     for (const key of keys) this.run.use(this.#full(key));
   }
 
-  /** See `TransactionRun.contentIfRead`. @internal */
+  /**
+   * See `TransactionRun.contentIfRead`.
+   *
+   * @internal
+   */
   contentIfRead(key: Key): Content | null | Promise<Content | null> {
     return this.run.contentIfRead(this.#full(key));
   }
