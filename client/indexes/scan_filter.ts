@@ -58,7 +58,7 @@ const parsedChanges = new WeakMap<Entry, unknown>();
 /** The filter of one call, and its totals so far. @internal */
 export class ScanFilter {
   readonly message: FilterMessage;
-  readonly totals = new GroupTotals();
+  readonly totals: GroupTotals = new GroupTotals();
   /** The position of a page's last match, if the page has found that a further match exists. */
   pageEnd: string | undefined;
   readonly #filter: RecordFilter;

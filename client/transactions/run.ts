@@ -190,7 +190,7 @@ export class TransactionRun {
    */
   readonly guards: Compare[] = [];
   /** The entries that the function's own reads have returned. */
-  readonly shown = new ShownEntries();
+  readonly shown: ShownEntries = new ShownEntries();
   /** True if the run enqueues or completes a message, and so must commit even without writes. */
   changesQueue = false;
   /**

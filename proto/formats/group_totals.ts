@@ -101,7 +101,7 @@ export class GroupTotal {
 
 export class GroupTotals {
   /** By the group's value, encoded as in an index. */
-  readonly groups = new Map<string, GroupTotal>();
+  readonly groups: Map<string, GroupTotal> = new Map();
   /** The size of the keys of `groups`. */
   bytes = 0;
 
