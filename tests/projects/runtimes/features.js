@@ -153,7 +153,8 @@ async function liveViews(kv) {
 
 async function copies(kv) {
   const cache = kv.cache("");
-  const mirror = await kv.mirror("");
+  // A put waits for the mirror only this long, and the default is too short for a busy machine.
+  const mirror = await kv.mirror("", { staleMsMax: 60_000 });
   expect(await cache.get("a"), null);
   await kv.put("a", "new");
   expect([(await cache.get("a")).text(), mirror.get("a").text()], [
@@ -209,8 +210,8 @@ async function rateLimits(kv, { DkvRateLimitStore }) {
   store.init({ windowMs: 600_000 });
   await store.increment("ann");
   expect((await store.increment("ann")).totalHits, 2);
-  // An empty name is stored as its hash.
-  expect((await store.increment("")).totalHits, 1);
+  // An empty name is stored as its hash. Every server can compute one, but jsdom can't.
+  if (crypto.subtle) expect((await store.increment("")).totalHits, 1);
 }
 
 async function administration(kv, name) {

@@ -42,7 +42,11 @@ async function writeOldArchive(site: DrillSite): Promise<void> {
   await site.succeeds({ line: "dkv compact --yes" });
   age("000001.base", 7);
   await site.succeeds({ ...FOLLOW, until: "saved the base" });
-  age("000003.base", 2);
+  // The number of the second base depends on whether the first command got to write any changes.
+  const names = [...Deno.readDirSync(site.path("archive"))].map((file) =>
+    file.name
+  );
+  age(names.filter((name) => name.endsWith(".base")).sort().at(-1)!, 2);
 }
 
 const BACKUPS: Drill[] = [{
