@@ -78,7 +78,10 @@ export class Jobs implements AsyncDisposable {
       timeoutMs: TIMEOUT_MS,
     });
     const jobs = new Jobs(client, open(client, keyspace));
-    for (let count = 0; count < LISTENERS; count++) await jobs.#listen();
+    for (let count = 0; count < LISTENERS; count++) {
+      // A listener has only the time of its lease to start, which a busy machine can exceed.
+      await eventually("a listener starts", () => jobs.#listen());
+    }
     jobs.#sending = jobs.#send();
     return jobs;
   }
