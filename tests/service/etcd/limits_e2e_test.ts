@@ -124,7 +124,9 @@ clusterTest("etcd limits: sizes and counts", { nodes: 1 }, async (cluster) => {
 /** An observer continues after 150,000 keys of its election are deleted at once. */
 async function checkObserver(client: GrpcClient, addresses: string[]) {
   await using kv = await connect(addresses, { timeoutMs: 60_000 });
-  await Promise.all(times(150_000, (at) => kv.put(`e/${at}`, "")));
+  for (const part of "xyz") {
+    await Promise.all(times(50_000, (at) => kv.put(`e/${part}${at}`, "")));
+  }
   const observed: string[] = [];
   const observer = client.stream("Election.Observe", {
     name: Buffer.from("e"),
