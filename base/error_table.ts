@@ -210,12 +210,12 @@ export const ERROR_TABLE = {
     advice:
       "make the change by hand, or first undo the later changes of that key",
   },
-  /** The tenant was erased, and accepts no new keys or jobs until the history drops its keys. */
+  /** The tenant was erased. dkv refuses new keys and jobs while the history has the old keys. */
   TENANT_ERASED: {
     class: "precondition",
     grpc: 9,
     http: 409,
-    advice: "use another name, or open this one with `tenants.reopen`",
+    advice: "use another name, or reopen the tenant with `tenants.reopen`",
   },
   /** The index doesn't exist, or didn't at the revision of the read. */
   INDEX_NOT_FOUND: {

@@ -325,7 +325,7 @@ function majorityIndex(
   voters: Ids,
   matchOf: (id: MemberId) => Index,
 ): Index {
-  // Each read and each write comes here. For so few voters, counting is faster than sorting.
+  // This runs for every read and write. With few voters, counting is faster than sorting.
   let highest = 0;
   for (const candidate of voters) {
     const index = matchOf(candidate);

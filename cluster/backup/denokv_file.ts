@@ -11,7 +11,7 @@
  * The file has no checksums. An index repeats each key and expiry time, so damage to these is
  * found, but a damaged value is found only if it can't be decoded any more.
  *
- * A file is refused if its structure, its keys or its write-ahead log are damaged.
+ * The restore refuses a file whose structure, keys or write-ahead log are damaged.
  *
  * @module
  */

@@ -1,7 +1,7 @@
 /**
  * Deletes the files of `dkv backup --follow` that its retention period no longer needs.
  *
- * A file is deleted only when the command's own clock and the nodes' clocks agree that it is old.
+ * The command deletes a file only if the file is old by its own clock and by the nodes' clocks.
  *
  * @module
  */
