@@ -59,8 +59,14 @@ interface Candidate {
   readonly readBytes: number;
 }
 
-/** Returns the next candidate; undefined at the end. */
-type NextCandidate = () => Steps<Candidate | undefined>;
+/** Returns false to end a walk. The walk then returns false, too. */
+type Visitor = (candidate: Candidate) => boolean;
+
+/** The keys that a search for changed records has found but not looked up, and the range left. */
+interface Changes {
+  keys: Key[];
+  rest: Range | null;
+}
 
 /** The search of one request. */
 export class DoubtSearch {
@@ -96,46 +102,43 @@ export class DoubtSearch {
   *mayFindAny(): Steps<boolean> {
     if (!tracksAll(this.#found, this.#upgrades)) {
       if (this.#source.changedKeys === undefined) return true;
-      return (yield* this.#changedRecords("")()) !== undefined;
+      return (yield* this.#nextChanged(this.#changesFrom(""))) !== undefined;
     }
-    const next = this.#fromDoubts("", 1);
-    for (let passed = 0; passed < KINDS_PASSED_MAX; passed++) {
-      const candidate = yield* next();
-      if (candidate === undefined) return false;
-      if (candidate.unchecked !== null) return true;
-    }
-    return true;
+    let passed = 0;
+    const isChecked: Visitor = ({ unchecked }) =>
+      unchecked === null && ++passed < KINDS_PASSED_MAX;
+    return !(yield* this.#visitDoubts(isChecked, { from: "", expected: 1 }));
   }
 
   /** One page of the records to check. A page can be empty although more records follow. */
   *page(
-    { cursor, limit }: Pick<QueryRequest, "cursor" | "limit">,
+    { cursor: from, limit }: Pick<QueryRequest, "cursor" | "limit">,
   ): Steps<{ records: KeyVersion[]; doubts: Doubts }> {
     const recordsMax = Math.min(limit || Infinity, LIMITS.listPageEntries);
-    const next = tracksAll(this.#found, this.#upgrades)
-      ? this.#fromDoubts(cursor, recordsMax + 1)
-      : this.#fromRecords(cursor);
     const records: KeyVersion[] = [], kinds: string[] = [];
-    const doubts = { kinds, unawareIndex: this.#unawareIndex() };
-    for (let seen = 0, bytes = 0;; seen++) {
-      const candidate = yield* next();
-      if (candidate === undefined) {
-        return { records, doubts: { ...doubts, remain: false, cursor: "" } };
-      }
-      const { unchecked, cursor, readBytes } = candidate;
+    const unawareIndex = this.#unawareIndex();
+    let seen = 0, bytes = 0, cursor = "";
+    const add: Visitor = (candidate) => {
+      const { unchecked, readBytes } = candidate;
       bytes += unchecked === null ? readBytes : ENTRY_OVERHEAD_BYTES +
         unchecked.record.key.length + unchecked.record.valueBytes +
         unchecked.kind.length;
       const isFull = records.length === recordsMax ||
         seen === LIMITS.listPageEntries ||
         (seen > 0 && bytes > LIMITS.listPageBytes);
-      if (isFull) {
-        return { records, doubts: { ...doubts, remain: true, cursor } };
+      seen++;
+      if (isFull) cursor = candidate.cursor;
+      else if (unchecked !== null) {
+        records.push(unchecked.record);
+        kinds.push(unchecked.kind);
       }
-      if (unchecked === null) continue;
-      records.push(unchecked.record);
-      kinds.push(unchecked.kind);
-    }
+      return !isFull;
+    };
+    const isComplete = tracksAll(this.#found, this.#upgrades)
+      ? yield* this.#visitDoubts(add, { from, expected: recordsMax + 1 })
+      : yield* this.#visitRecords(add, from);
+    const remain = !isComplete;
+    return { records, doubts: { kinds, unawareIndex, remain, cursor } };
   }
 
   /** See the field of `Doubts` in `proto/kvstore.proto`. */
@@ -146,42 +149,43 @@ export class DoubtSearch {
   }
 
   /** Walks the doubts. Of each run of checked records, only the first is a candidate. */
-  #fromDoubts(from: string, expected: number): NextCandidate {
-    const checked = this.#checked, meter = this.#meter;
-    const { start: head, end } = checked.range;
-    const place = { ...this.#found, prefix: this.#found.index.prefix };
-    const find = (key: Key) => this.#find(key);
-    const open = (range: Range, expected: number) =>
-      new EntryMerge([{ ...range, rankStart: head.length }], {
+  *#visitDoubts(
+    visit: Visitor,
+    { from, expected }: { from: string; expected: number },
+  ): Steps<boolean> {
+    const { start: head, end } = this.#checked.range;
+    const open = ({ start, end }: Range, expected: number) =>
+      new EntryMerge([{ start, end, rankStart: head.length }], {
         source: this.#source,
         reverse: false,
         expected,
       });
-    let doubts = open({ start: head + from, end }, expected);
-    return function* () {
-      const doubt = yield* doubts.next(meter);
-      if (doubt === undefined) return undefined;
-      const passed = { cursor: doubt.rank, unchecked: null, readBytes: 0 };
-      const rest = checked.rangeAfterChecked(doubt.key);
-      if (rest !== null) {
-        doubts = open(rest, 1);
-        return passed;
-      }
-      const { key, kind } = parseDoubt(doubt.key, place);
-      const record = find(key);
-      return record ? { ...passed, unchecked: { record, kind } } : passed;
-    };
+    for (let doubts = open({ start: head + from, end }, expected);;) {
+      const doubt = yield* doubts.next(this.#meter);
+      if (doubt === undefined) return true;
+      const rest = this.#checked.rangeAfterChecked(doubt.key);
+      if (rest !== null) doubts = open(rest, 1);
+      const unchecked = rest === null ? this.#recordOf(doubt.key) : null;
+      if (!visit({ cursor: doubt.rank, unchecked, readBytes: 0 })) return false;
+    }
+  }
+
+  /** Null if the record has expired and is hidden. */
+  #recordOf(doubt: Key): Candidate["unchecked"] {
+    const place = { ...this.#found, prefix: this.#found.index.prefix };
+    const { key, kind } = parseDoubt(doubt, place);
+    const record = this.#find(key);
+    return record ? { record, kind } : null;
   }
 
   /** Reads each changed record, to learn its kind. */
-  #fromRecords(from: string): NextCandidate {
+  *#visitRecords(visit: Visitor, from: string): Steps<boolean> {
     const source = this.#source, checked = this.#checked, meter = this.#meter;
     const doubts = { upgrades: this.#upgrades, sinceRevision: 0 };
     const index = activeIndexOf({ ...this.#found, doubts });
-    const nextRecord = this.#changedRecords(from);
-    return function* () {
-      const record = yield* nextRecord();
-      if (record === undefined) return undefined;
+    for (const changes = this.#changesFrom(from);;) {
+      const record = yield* this.#nextChanged(changes);
+      if (record === undefined) return true;
       const { key, valueBytes, modRevision } = record;
       if (meter(workToRead(valueBytes))) yield;
       const value = source.values([record], source.point)[0]!;
@@ -191,33 +195,34 @@ export class DoubtSearch {
         meter,
       );
       const isUnchecked = kind && modRevision > checked.revisionFor(kind);
-      return {
+      const goesOn = visit({
         cursor: key.slice(index.prefix.length),
         unchecked: isUnchecked ? { record, kind } : null,
         readBytes: valueBytes,
-      };
-    };
+      });
+      if (!goesOn) return false;
+    }
   }
 
-  /** Returns a function for the next record that has changed since the client's check. */
-  #changedRecords(from: string): () => Steps<KeyVersion | undefined> {
-    const source = this.#source, meter = this.#meter;
-    const { revision } = this.#checked, { prefix } = this.#found.index;
-    const find = (key: Key) => this.#find(key);
-    let rest: Range | null = { ...prefixRange(prefix), start: prefix + from };
-    let keys: Key[] = [];
-    return function* () {
-      while (keys.length > 0 || rest !== null) {
-        if (meter(WORK.lookup)) yield;
-        if (keys.length === 0) {
-          ({ keys, rest } = source.changedKeys!(rest!, revision));
-        }
-        const key = keys.shift();
-        const record = key === undefined ? undefined : find(key);
-        if (record && record.modRevision > revision) return record;
+  #changesFrom(cursor: string): Changes {
+    const { prefix } = this.#found.index;
+    const rest = { ...prefixRange(prefix), start: prefix + cursor };
+    return { keys: [], rest };
+  }
+
+  /** Takes the next record that has changed since the client's check; undefined at the end. */
+  *#nextChanged(changes: Changes): Steps<KeyVersion | undefined> {
+    const source = this.#source, { revision } = this.#checked;
+    while (changes.keys.length > 0 || changes.rest !== null) {
+      if (this.#meter(WORK.lookup)) yield;
+      if (changes.keys.length === 0) {
+        Object.assign(changes, source.changedKeys!(changes.rest!, revision));
       }
-      return undefined;
-    };
+      const key = changes.keys.shift();
+      const record = key === undefined ? undefined : this.#find(key);
+      if (record && record.modRevision > revision) return record;
+    }
+    return undefined;
   }
 
   /** Undefined also if the record has expired and is hidden. */

@@ -47,9 +47,9 @@ import {
 } from "./index_query.ts";
 import {
   BATCH,
-  batchesOfIndex,
-  batchesOfKeys,
-  type NextBatch,
+  type Batches,
+  IndexBatches,
+  KeyBatches,
   type ScanBatch,
   type ScanPlace,
 } from "./scan_candidates.ts";
@@ -120,13 +120,13 @@ class Scan {
 
   *run(): Steps<ScanResponse> {
     const request = this.#request, source = this.#source, meter = this.#meter;
-    const next = request.query
+    const batches = request.query
       ? yield* this.#openIndex(request.query)
-      : batchesOfKeys(request.keys ?? ALL_KEYS, { request, source, meter });
+      : new KeyBatches(request.keys ?? ALL_KEYS, { request, source, meter });
     let size = Math.max(FIRST_BATCH_RECORDS, request.limit || BATCH.records);
     for (let passed = 0;; size *= 4) {
       size = Math.min(size, BATCH.records);
-      const batch = yield* next(size);
+      const batch = yield* batches.next(size);
       const end = yield* this.#test(batch);
       if (end !== null) return this.#response(end, { more: true });
       passed += batch.visited;
@@ -138,7 +138,7 @@ class Scan {
     }
   }
 
-  *#openIndex(range: IndexRange): Steps<NextBatch> {
+  *#openIndex(range: IndexRange): Steps<Batches> {
     const request = this.#request, source = this.#source, meter = this.#meter;
     const { check, form, reverse, cursor } = request;
     if (meter(workToEncode(range))) yield;
@@ -159,7 +159,7 @@ class Scan {
     const screen = agrees && (yield* walk.hasRankPerRecord(meter))
       ? new EntryScreen(found, { conditions, request, totals })
       : null;
-    return batchesOfIndex(walk, { screen, meter });
+    return new IndexBatches(walk, { screen, meter });
   }
 
   /** Tests the records of a batch. Returns the place at which it has reached the limit, or null. */

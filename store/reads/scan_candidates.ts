@@ -34,28 +34,42 @@ export interface ScanBatch extends ScanPlace {
   placeAfter(at: number): ScanPlace;
 }
 
-/** Finds the next batch, which passes at most `countMax` records. */
-export type NextBatch = (countMax: number) => Steps<ScanBatch>;
+/** The batches of one scan. */
+export interface Batches {
+  /** Finds the next batch, which passes at most `countMax` records. */
+  next(countMax: number): Steps<ScanBatch>;
+}
 
 /** The batches of a range of keys. A cursor is the bound of the keys that are left. */
-export function batchesOfKeys(
-  { start, end }: Range,
-  { request: { cursor, reverse }, source, meter }: {
-    request: Pick<ScanRequest, "cursor" | "reverse">;
-    source: Pick<IndexSource, "scan" | "point">;
-    meter: Meter;
-  },
-): NextBatch {
-  const from = (cursor: string): Range =>
-    reverse
-      ? { start, end: cursor && (end === null || cursor < end) ? cursor : end }
-      : { start: cursor > start ? cursor : start, end };
-  let scanned = 0;
-  return function* (keysMax) {
-    if (meter(keysMax * WORK.row)) yield;
+export class KeyBatches implements Batches {
+  readonly #range: Range;
+  readonly #reverse: boolean;
+  readonly #source: Pick<IndexSource, "scan" | "point">;
+  readonly #meter: Meter;
+  #cursor: string;
+  #scanned = 0;
+
+  constructor(
+    range: Range,
+    { request, source, meter }: {
+      request: Pick<ScanRequest, "cursor" | "reverse">;
+      source: Pick<IndexSource, "scan" | "point">;
+      meter: Meter;
+    },
+  ) {
+    this.#range = range;
+    this.#reverse = request.reverse;
+    this.#cursor = request.cursor;
+    this.#source = source;
+    this.#meter = meter;
+  }
+
+  *next(keysMax: number): Steps<ScanBatch> {
+    const source = this.#source, reverse = this.#reverse;
+    if (this.#meter(keysMax * WORK.row)) yield;
     const options = { at: source.point, keysMax, reverse };
-    const { metas, rest, visited } = source.scan(from(cursor), options);
-    const before = scanned;
+    const { metas, rest, visited } = source.scan(this.#rangeLeft(), options);
+    const before = this.#scanned;
     const placeAfter = (at: number) => ({
       cursor: reverse ? metas[at]!.key : keyAfter(metas[at]!.key),
       scanned: before + at + 1,
@@ -65,56 +79,78 @@ export function batchesOfKeys(
       bytes += metas[count++]!.valueBytes;
     }
     const isCut = count < metas.length;
-    if (isCut) cursor = placeAfter(count - 1).cursor;
-    else if (rest !== null) cursor = reverse ? rest.end! : rest.start;
-    scanned += count;
-    const records = isCut ? metas.slice(0, count) : metas;
-    const isLast = !isCut && rest === null;
-    return { records, isLast, visited, cursor, scanned, placeAfter };
-  };
+    if (isCut) this.#cursor = placeAfter(count - 1).cursor;
+    else if (rest !== null) this.#cursor = reverse ? rest.end! : rest.start;
+    return {
+      records: isCut ? metas.slice(0, count) : metas,
+      isLast: !isCut && rest === null,
+      visited,
+      cursor: this.#cursor,
+      scanned: this.#scanned += count,
+      placeAfter,
+    };
+  }
+
+  #rangeLeft(): Range {
+    const { start, end } = this.#range, cursor = this.#cursor;
+    return this.#reverse
+      ? { start, end: cursor && (end === null || cursor < end) ? cursor : end }
+      : { start: cursor > start ? cursor : start, end };
+  }
 }
 
 /** The batches of a query, without the records that the `screen` settles. */
-export function batchesOfIndex(
-  walk: EntryWalk,
-  { screen, meter }: { screen: EntryScreen | null; meter: Meter },
-): NextBatch {
-  let scanned = 0, lastRank = "";
-  return function* (countMax) {
+export class IndexBatches implements Batches {
+  readonly #walk: EntryWalk;
+  readonly #screen: EntryScreen | null;
+  readonly #meter: Meter;
+  #scanned = 0;
+  #lastRank = "";
+
+  constructor(
+    walk: EntryWalk,
+    { screen, meter }: { screen: EntryScreen | null; meter: Meter },
+  ) {
+    this.#walk = walk;
+    this.#screen = screen;
+    this.#meter = meter;
+  }
+
+  *next(countMax: number): Steps<ScanBatch> {
+    const screen = this.#screen, before = this.#scanned;
     const records: KeyVersion[] = [], ranks: string[] = [];
-    const counts: number[] = [], before = scanned;
+    const counts: number[] = [];
     let bytes = 0;
     const pass = (rank: string) => {
-      lastRank = rank;
-      return ++scanned < before + countMax && bytes < BATCH.bytes;
+      this.#lastRank = rank;
+      return ++this.#scanned < before + countMax && bytes < BATCH.bytes;
     };
     const add = (record: KeyVersion, rank: string) => {
       bytes += record.valueBytes;
       records.push(record);
       ranks.push(rank);
-      counts.push(scanned + 1);
+      counts.push(this.#scanned + 1);
       return pass(rank) && !screen?.isFirstOfGroup;
     };
-    const isLast = yield* walk.visit(
+    const isLast = yield* this.#walk.visit(
       add,
-      meter,
+      this.#meter,
       screen === null
         ? undefined
         : ({ key, rank }) => screen.settles(key) ? pass(rank) : undefined,
     );
-    const { selection } = walk;
+    const { selection } = this.#walk;
     const placeAfter = (at: number) => ({
       cursor: selection.cursorOf(ranks[at]!),
       scanned: counts[at]!,
     });
-    const cursor = selection.cursorOf(lastRank);
     return {
       records,
       isLast,
-      visited: scanned - before,
-      cursor,
-      scanned,
+      visited: this.#scanned - before,
+      cursor: selection.cursorOf(this.#lastRank),
+      scanned: this.#scanned,
       placeAfter,
     };
-  };
+  }
 }
