@@ -35,6 +35,10 @@ export interface FindOptions extends Omit<Search, "where"> {
   readonly offset?: number | undefined;
 }
 
+interface Candidate {
+  readonly value: Row;
+}
+
 /** Rows that include all matches of a search. */
 interface Candidates {
   /** True if the rows come in the order of the search. */
@@ -44,7 +48,10 @@ interface Candidates {
   /** True if each row is a match, and the store can skip rows. */
   readonly canSkip?: boolean;
   /** Reads the first `limit` rows, or more. An `offset` above 0 needs `canSkip`. */
-  read(limit: number, offset?: number): AsyncIterable<{ readonly value: Row }>;
+  read(
+    limit: number,
+    offset?: number,
+  ): Iterable<Candidate> | AsyncIterable<Candidate>;
 }
 
 /**
@@ -266,13 +273,8 @@ export class Table {
     const ids = valuesOf(where, "id")?.values.filter((id) => id !== "");
     if (ids !== undefined) {
       const rows = await Promise.all(ids.map((id) => collection.get(`${id}`)));
-      return {
-        isSorted: false,
-        count: undefined,
-        async *read() {
-          for (const value of rows) if (value !== null) yield { value };
-        },
-      };
+      const found = rows.flatMap((value) => value === null ? [] : [{ value }]);
+      return { isSorted: false, count: undefined, read: () => found };
     }
     const reverse = sortBy?.direction === "desc";
     // These counts stay outside of the transaction, which would conflict with each change of them.

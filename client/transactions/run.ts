@@ -581,24 +581,22 @@ export class TransactionRun {
     const kept = without(span, this.#cleared);
     // Sorts the changes against the order of the list, so that `pop` returns the next change.
     if (!reverse) changes.reverse();
-    function* ownWhile(isDue: (name: string) => boolean, stored: Write = null) {
-      while (changes.length > 0 && isDue(changes.at(-1)!.position)) {
-        const { position, write, increment } = changes.pop()!;
-        const put = increment?.applyTo(stored) ?? write;
-        if (put) yield entryOf(position, put);
-      }
-    }
     const scan = { ...options, expected: expected + changes.length };
     for await (const entry of this.#scanAll(kept, scan)) {
       const name = toLatin1(entry.keyBytes);
-      yield* ownWhile((written) => reverse ? written > name : written < name);
+      yield* takeChanges(changes, {
+        isDue: (written) => reverse ? written > name : written < name,
+      });
       if (changes.at(-1)?.position === name) {
         // A list with `keysOnly` has no stored value for an increment to add to.
         const stored = options.keysOnly ? null : contentOf(entry);
-        yield* ownWhile((written) => written === name, stored);
+        yield* takeChanges(changes, {
+          isDue: (written) => written === name,
+          stored,
+        });
       } else yield entry;
     }
-    yield* ownWhile(() => true);
+    yield* takeChanges(changes, { isDue: () => true });
   }
 
   /** Counts the keys that `list` would yield. */
@@ -1113,6 +1111,21 @@ function endPage<Part extends object>(seen: Seen<Part>, next: Entry): void {
 function comparedKeys({ start, end }: Span) {
   // No key is empty, and a comparison needs a key.
   return { key: fromLatin1(start || "\0"), end: fromLatin1(end) };
+}
+
+/** Takes changes from the end of the array while they are due, and yields their entries. */
+function* takeChanges(
+  changes: Change[],
+  { isDue, stored = null }: {
+    isDue: (name: string) => boolean;
+    stored?: Write;
+  },
+): Generator<Entry> {
+  while (changes.length > 0 && isDue(changes.at(-1)!.position)) {
+    const { position, write, increment } = changes.pop()!;
+    const put = increment?.applyTo(stored) ?? write;
+    if (put) yield entryOf(position, put);
+  }
 }
 
 /** The entry that a run shows for its own write of the key with this name. */
