@@ -53,7 +53,8 @@ type Open = (load: Load, onJob: () => Promise<void> | void) => Promise<Jobs>;
 /** Returns the figure of one round. */
 type Measure = () => Promise<number>;
 
-const ALONE = { jobs: 200, senders: 1, listeners: 1, concurrency: 1 };
+/** New nodes spend their first thousand jobs compiling, so the round to warm up needs as many. */
+const ALONE = { jobs: 1000, senders: 1, listeners: 1, concurrency: 1 };
 const MANY = { jobs: 6000, senders: 64, listeners: 8, concurrency: 16 };
 
 /** The title of the table that benchmarks.md shows. */
