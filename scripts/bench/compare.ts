@@ -139,7 +139,7 @@ export async function measureAll(
   );
   for (const session of isApart ? apart : [{ stores, rounds }]) {
     await cleanup.within(async (inner) => {
-      const systems: System[] = [];
+      const systems: System[] = [], bulks: (readonly System[])[] = [];
       const pids = new Map<System, readonly number[]>();
       for (const { names, start } of session.stores) {
         const deployment = await inner.own(() => start(wrapper));
@@ -147,12 +147,16 @@ export async function measureAll(
           ? `${names[0]} is not installed.`
           : `${deployment.version}.`;
         if (!conditions.includes(about)) conditions.push(about);
-        for (const one of deployment?.bulk ?? []) await preload(one, keys);
+        bulks.push(deployment?.bulk ?? []);
         for (const one of deployment?.systems ?? []) {
           systems.push(one);
           pids.set(one, deployment!.pids);
         }
       }
+      // All at once: of two equal stores, the one that was loaded first would measure slower.
+      await Promise.all(bulks.map(async (bulk) => {
+        for (const one of bulk) await preload(one, keys);
+      }));
       const selected = systems.filter(({ name }) => plan.only.includes(name));
       const steps = session.rounds
         .flatMap((round) => stepsOf(selected, { ...plan, round }))
