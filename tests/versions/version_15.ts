@@ -8,24 +8,30 @@
  * @module
  */
 
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { z } from "zod";
 import { Admin } from "../../client/admin.ts";
-import { toBytes } from "../../client/calls/keys.ts";
+import { keyOf, toBytes } from "../../client/calls/keys.ts";
 import { Prefix } from "../../client/calls/prefix.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { History } from "../../client/history.ts";
 import { requestsOf } from "../../client/key_reader.ts";
 import { toIndex, toIndexRange } from "../../client/operations/index_query.ts";
 import { REQUIRED_INDEXES } from "../../client/operations/required_indexes.ts";
-import { INDEXES_DELETE_MATCHES } from "../../proto/generated/kvstore_client.ts";
+import {
+  INDEXES_DELETE_MATCHES,
+  KEY_VALUE_ERASE_TENANT,
+} from "../../proto/generated/kvstore_client.ts";
+import { MARKS } from "../../store/deletes/closed_tenants.ts";
 import { rejectsWith } from "../client/helpers.ts";
 import { eventually, type TestCluster } from "../harness/cluster.ts";
 import { type Send, WriteProxy } from "../harness/write_proxy.ts";
 
 const PATIENT = { timeoutMs: 60_000 };
 const SHOP = { ...PATIENT, database: "shop" };
-const CENTURY_MS = 100 * 365 * 86_400_000;
+const HALTED = { ...PATIENT, database: "halted" };
+const DAY_MS = 86_400_000;
+const CENTURY_MS = 100 * 365 * DAY_MS;
 const NO_PREFIX = new Prefix("");
 const UNCHANGED = (old: object) => old;
 
@@ -75,6 +81,7 @@ export async function upgradeToVersion15(cluster: TestCluster): Promise<void> {
 export async function fillVersion15(cluster: TestCluster): Promise<void> {
   await using root = await connect(cluster.addresses, PATIENT);
   await using kv = await connect(cluster.addresses, SHOP);
+  await haltErase(cluster);
   await root.databases.setQuota(SHOP.database, { keys: 1000 });
   await eventually("the doubts", () => putIfSure(kv, "veteran:new"));
   await fillErasedTenants(kv);
@@ -96,16 +103,52 @@ export async function fillVersion15(cluster: TestCluster): Promise<void> {
   await sendCopy!();
 }
 
-/** An erase closes a name, and `reopen` or a revert opens it. */
+/** Makes only the first step of an erase, which ends before it has reached a schedule. */
+async function haltErase(cluster: TestCluster): Promise<void> {
+  await using root = await connect(cluster.addresses, PATIENT);
+  await root.databases.create(HALTED.database, { shards: 1 });
+  await using kv = await connect(cluster.addresses, HALTED);
+  const acme = kv.tenants.of("acme"), backlog = acme.queue("backlog");
+  await Promise.all(Array.from({ length: 1100 }, () => backlog.enqueue("")));
+  await acme.queue("reports").schedule("daily", "", { everyMs: DAY_MS });
+  const { more } = await requestsOf(kv).ownerOf("acme/")
+    .write(KEY_VALUE_ERASE_TENANT, { tenant: "acme" }, {});
+  assert(more);
+}
+
+/** The tenant is still closed. Its schedule was due long ago, but adds no job. */
+async function checkHaltedErase(cluster: TestCluster): Promise<void> {
+  await using kv = await connect(cluster.addresses, HALTED);
+  await rejectsWith("TENANT_ERASED", kv.put("acme/new", ""));
+  const reports = kv.tenants.of("acme").queue("reports");
+  await eventually("the schedule's next time", async () => {
+    const [daily] = await reports.schedules();
+    return daily!.nextAtMs > Date.now();
+  });
+  assertEquals((await reports.status()).ready, 0);
+}
+
+/** An erase closes a name. A compaction, `reopen`, a revert or an undo opens it. */
 async function fillErasedTenants(kv: Client): Promise<void> {
+  const history = new History(kv);
+  await kv.put("compacted/old", "");
+  await kv.tenants.erase("compacted");
   const { revision: since } = await kv.put("reverted/old", "");
+  await new Admin(kv).compact(since);
+
+  const { revision: beforeErase } = await kv.put("undone/old", "");
+  await kv.tenants.erase("undone");
+  await history.undo({ prefix: "undone/", revision: beforeErase + 1 });
+
   for (const name of ["closed", "reopened"]) await kv.put(`${name}/old`, "");
   for (const name of ["closed", "reopened", "reverted"]) {
     await kv.tenants.erase(name);
   }
   await kv.tenants.reopen("reopened");
-  await new History(kv).revert({ prefix: "reverted/", since });
-  for (const name of ["reopened", "reverted"]) await kv.put(`${name}/new`, "");
+  await history.revert({ prefix: "reverted/", since });
+  for (const name of ["compacted", "reopened", "reverted", "undone"]) {
+    await kv.put(`${name}/new`, "");
+  }
   await rejectsWith("TENANT_ERASED", kv.put("closed/new", ""));
 }
 
@@ -157,6 +200,7 @@ export async function checkVersion15(cluster: TestCluster): Promise<void> {
     "account:1",
     "bill:1",
     "bill:2",
+    "compacted/new",
     "member:marked",
     "member:sure",
     "odd/user/1",
@@ -165,6 +209,8 @@ export async function checkVersion15(cluster: TestCluster): Promise<void> {
     "reverted/old",
     "twins/user/1",
     "twins/user/2",
+    "undone/new",
+    "undone/old",
     "veteran:new",
     "veteran:old",
   ]);
@@ -178,4 +224,7 @@ export async function checkVersion15(cluster: TestCluster): Promise<void> {
   const [bills] = await billsOf(kv).by("cents").totals({ of: "cents" });
   assertEquals(bills?.sum, 11);
   assertEquals((await kv.queue("reminders").get("promoted"))?.state, "ready");
+  // The compaction has deleted the mark that had ended.
+  assertEquals(await kv.count({ prefix: keyOf(MARKS) }), 1);
+  await checkHaltedErase(cluster);
 }
