@@ -192,6 +192,12 @@ function Questions({ action, signal, onDone }: QuestionsProps): VNode {
   );
 }
 
+const INPUT_ATTRIBUTES = {
+  text: { type: "text", autocomplete: "off" },
+  number: { type: "number", autocomplete: "off", min: 1 },
+  password: { type: "password", autocomplete: "new-password" },
+} as const;
+
 function field(
   { name, kind, isOptional }: FormQuestion,
   value: string,
@@ -208,10 +214,8 @@ function field(
       ? tags.textarea({ ...shared, rows: 6, spellcheck: false })
       : input({
         ...shared,
-        type: kind ?? "text",
-        min: 1,
+        ...INPUT_ATTRIBUTES[kind ?? "text"],
         spellcheck: false,
-        autocomplete: kind === "password" ? "new-password" : "off",
       }),
   );
 }

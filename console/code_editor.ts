@@ -52,7 +52,7 @@ export function CodeEditor(
   { label, text, isJson, onText }: CodeEditorProps,
 ): VNode {
   const host = useRef<HTMLDivElement>(null);
-  const editor = useRef<EditorView>();
+  const editor = useRef<EditorView | undefined>(undefined);
   useLayoutEffect(() => {
     const view = editor.current = new EditorView({
       doc: text,

@@ -83,7 +83,7 @@ export function QueueView(
   const { state: given, start = "", id } = parameters;
   const { loaded, samples } = useDetails(place);
   // Chosen only once, so that the list doesn't jump to another state while somebody reads it.
-  const firstState = useRef<State>();
+  const firstState = useRef<State | undefined>(undefined);
   return when(loaded, (response) => {
     const { status, settings, schedules, listeners } = response;
     firstState.current ??= URGENCY.find((state) => status[state]) ?? "ready";

@@ -6,7 +6,7 @@
  * @module
  */
 
-import type { ComponentChildren, JSX } from "preact";
+import type { ComponentChildren, TargetedPointerEvent } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { counted } from "../base/encoding/text.ts";
 import { History } from "../client/history.ts";
@@ -111,7 +111,7 @@ function inOrder([a, b]: Ends): Ends {
 
 /** Shows what a mouse or a finger selects, and picks that when it lets go. */
 function follow(
-  down: JSX.TargetedPointerEvent<HTMLDivElement>,
+  down: TargetedPointerEvent<HTMLDivElement>,
   props: TimelineProps,
   show: (ends: Ends | null) => void,
 ): void {

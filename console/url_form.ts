@@ -21,7 +21,7 @@ export function textOf(parameters: Parameters, name: string): string {
 /** The attributes of such a form. Submitting it leads to the first page of its results. */
 export function useUrlForm(
   parameters: Parameters,
-): { ref: RefObject<HTMLFormElement>; onSubmit(event: Event): void } {
+): { ref: RefObject<HTMLFormElement | null>; onSubmit(event: Event): void } {
   const ref = useRef<HTMLFormElement>(null);
   // Without the reset, the form would keep the texts of a later query when the user goes back.
   useLayoutEffect(() => ref.current!.reset(), [parameters]);

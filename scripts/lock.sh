@@ -18,8 +18,8 @@ extend() {
 }
 
 extend scripts/bench/deno.lock scripts/bench/main.ts client/adapters/better_auth.ts \
-  npm:ioredis@5.11.1 npm:bullmq@6.9.0 npm:pg@8.23.1 npm:better-auth@1.7.30 \
-  npm:@better-auth/api-key@1.7.29 npm:@better-auth/oauth-provider@1.7.30
+  npm:ioredis@6.2.0 npm:bullmq@6.9.14 npm:pg@8.23.1 npm:better-auth@1.7.32 \
+  npm:@better-auth/api-key@1.7.32 npm:@better-auth/oauth-provider@1.7.32
 extend tests/projects/browser/deno.lock tests/projects/browser/main.ts
 
 # This project imports the checkout, so its lock file lists the packages of package.json.

@@ -26,9 +26,8 @@ export class RangeIndex<T> {
   readonly #values = new Set<T>();
   readonly #tree = new IntervalTree<Set<T>>();
   /**
-   * The set of each exact range. @flatten-js/interval-tree 2.0.3 can't find it, because the start
-   * of its search depends on the order of the insertions
-   * (`scripts/workarounds/interval-tree-iterate-start.sh`).
+   * The set of each exact range. @flatten-js/interval-tree 2.1.1 searches only for overlaps, so
+   * without this map, each change would walk through the ranges that overlap its own.
    */
   readonly #sets = new sortedBtree.default<Interval, Set<T>>([], compare);
 

@@ -773,3 +773,11 @@ needs(["read"], "style: tests with fast-check use the common seed", () => {
   );
   assertEquals(unseeded.map(({ path }) => path), []);
 });
+
+// Otherwise the test ends before its property has run.
+needs(["read"], "style: tests await the assertions of fast-check", () => {
+  const hasty = sources().filter(({ text }) =>
+    /(?<!await )fc\.assert\(/.test(text)
+  );
+  assertEquals(hasty.map(({ path }) => path), []);
+});

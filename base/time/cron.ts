@@ -1,5 +1,5 @@
 /**
- * Cron expressions in time zones. croner 11.2.0 parses an expression, and finds the local times
+ * Cron expressions in time zones. croner 11.2.3 parses an expression, and finds the local times
  * that match it. This module finds the instants at which the clocks of a zone show these times,
  * because croner can only use the outdated zones of `Intl`.
  *

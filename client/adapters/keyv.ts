@@ -1,8 +1,8 @@
 /**
  * A store for keyv, cache-manager and cacheable. `docs/redis.md` has an example.
  *
- * It has the interface of keyv 5.6.0, which keyv 6.2.0 accepts, too. The interface of keyv 6 would
- * be a trap: cacheable 2.6.0 wraps every store in its own keyv 5, which passes a duration where
+ * It has the interface of keyv 5.6.0, which keyv 6.3.0 accepts, too. The interface of keyv 6 would
+ * be a trap: cacheable 2 wraps every store in its own keyv 5, which passes a duration where
  * such a store expects a Unix time.
  *
  * @module

@@ -27,8 +27,8 @@ import type { Options } from "./options.ts";
 import type { Postgres } from "./postgres.ts";
 import * as report from "./report.ts";
 
-const API_KEY = "npm:@better-auth/api-key@1.7.29";
-const OAUTH = "npm:@better-auth/oauth-provider@1.7.30";
+const API_KEY = "npm:@better-auth/api-key@1.7.32";
+const OAUTH = "npm:@better-auth/oauth-provider@1.7.32";
 const PASSWORD = "correct horse";
 const CALLBACK = "https://app.example.com/callback";
 const MEMBERS = 20;

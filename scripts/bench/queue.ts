@@ -22,7 +22,7 @@ import * as report from "./report.ts";
 import { deploy } from "./system.ts";
 import { deployValkey, IOREDIS } from "./valkey.ts";
 
-const BULLMQ = "npm:bullmq@6.9.0";
+const BULLMQ = "npm:bullmq@6.9.14";
 const JOB = { to: "ann@example.com", text: "x".repeat(100) };
 const TENANTS = 100;
 const BACKLOG_JOBS = 1_000_000;

@@ -25,7 +25,7 @@ import { toBuffer } from "../../base/encoding/bytes.ts";
 
 /** The timeout of WAIT. */
 const WAIT_MS_MAX = 10_000;
-export const IOREDIS = "npm:ioredis@5.11.1";
+export const IOREDIS = "npm:ioredis@6.2.0";
 
 /** Valkey publishes the changes of a key on the channel with this prefix and the key. */
 const CHANNEL_PREFIX = "__keyspace@0__:";

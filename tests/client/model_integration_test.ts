@@ -7,7 +7,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { setImmediate } from "node:timers/promises";
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { DkvError } from "../../base/errors.ts";
 import {
   type CallOptions,
@@ -374,7 +374,7 @@ clientSteps("model", {
     });
     const calls = fc.array(orderedCall, { maxLength: 30, size: "max" });
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         calls,
         (generated) =>
           withModel({ kv, observer }, async (collections, model) => {
@@ -395,7 +395,7 @@ clientSteps("model", {
     });
     const calls = fc.array(functionCall, { maxLength: 12, size: "max" });
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         calls,
         (calls) =>
           withModel({ kv, observer }, (collections, model) => {

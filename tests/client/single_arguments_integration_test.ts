@@ -8,7 +8,7 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { DkvRateLimitStore } from "../../client/adapters/express_rate_limit.ts";
 import { KeyvDkv } from "../../client/adapters/keyv.ts";
 import { dkvDriver } from "../../client/adapters/unstorage.ts";
@@ -239,7 +239,7 @@ async function tryParameter(
     check(): Promise<void>;
   },
 ): Promise<void> {
-  const staysAlone = fc.asyncProperty(fc.jsonValue(), async (json: unknown) => {
+  const staysAlone = fc.property(fc.jsonValue(), async (json: unknown) => {
     const values = parameters.map((other) =>
       other === parameter ? json : SINGLE[other] ?? OTHERS[other]
     );
@@ -289,7 +289,7 @@ clientSteps("single arguments", {
     ) => [{ equals: json }, { anyOf: [json] }, { anyOf: json }, {
       equals: [json],
     }];
-    const staysAlone = fc.asyncProperty(
+    const staysAlone = fc.property(
       fc.jsonValue(),
       async (json: unknown) => {
         for (const name of ["team", "tags"] as const) {

@@ -2,7 +2,7 @@
 
 import { serialize } from "node:v8";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../harness/seed.ts";
 import { toLatin1 } from "../../base/encoding/latin1.ts";
 import {
@@ -16,12 +16,12 @@ import { latin1, runs } from "../store/arbitrary.ts";
 
 const utf8 = (text: string) => toLatin1(new TextEncoder().encode(text));
 
-Deno.test("console: an edit keeps the bytes that the user hasn't touched", () => {
+Deno.test("console: an edit keeps the bytes that the user hasn't touched", async () => {
   const text = fc.array(
     fc.constantFrom("a", "ü", "\n", "\r\n", "\r", "\t", "\0", "\ufeff", " "),
   )
     .map((parts) => utf8(parts.join("")));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(text, latin1(40)), (value) => {
       const { form, text, decode } = editable(value);
       // What a text field does with its text: https://html.spec.whatwg.org/#concept-fe-api-value
@@ -56,7 +56,7 @@ Deno.test("console: JSON of one line is edited with indentation, and stored with
   }
 });
 
-Deno.test("console: a diff has both texts, and keeps common lines between changes", () => {
+Deno.test("console: a diff has both texts, and keeps common lines between changes", async () => {
   const text = fc.array(fc.constantFrom("a", "b", "c", ""), { minLength: 1 })
     .map((lines) => lines.join("\n"));
   const side = (lines: ReturnType<typeof diffLines>, other: string) =>
@@ -65,7 +65,7 @@ Deno.test("console: a diff has both texts, and keeps common lines between change
     const lines = diffLines(a, b);
     assertEquals([side(lines, "+"), side(lines, "-")], [a, b]);
   };
-  fc.assert(fc.property(text, text, check), runs(1000));
+  await fc.assert(fc.property(text, text, check), runs(1000));
   check("a\nb\n".repeat(900), "b\nc\n".repeat(900) + "d");
   const long = "same\n".repeat(2000);
   assertEquals(diffLines(`1\n${long}2`, `3\n${long}4`).length, 2004);
@@ -75,8 +75,8 @@ Deno.test("console: a diff has both texts, and keeps common lines between change
   );
 });
 
-Deno.test("console: JSON is indented like JSON.stringify, with the digits of its numbers", () => {
-  fc.assert(
+Deno.test("console: JSON is indented like JSON.stringify, with the digits of its numbers", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.jsonValue({ maxDepth: 5 })), (value) => {
       assertEquals(
         indentedJson(JSON.stringify(value, null, 1)),
@@ -129,8 +129,8 @@ Deno.test("console: values of V8 look as in Deno", async () => {
   assertEquals(v8Text(await serialized(circle)), "[ [an object from above] ]");
 });
 
-Deno.test("console: a damaged value of V8 is shown or refused, but never throws", () => {
-  fc.assert(
+Deno.test("console: a damaged value of V8 is shown or refused, but never throws", async () => {
+  await fc.assert(
     fc.property(fc.jsonValue(), fc.nat(), fc.nat(255), (value, at, byte) => {
       const data = Uint8Array.from(serialize(value));
       assert(v8Text(data) !== null);

@@ -1,7 +1,7 @@
 /** The cells of the console's table of records. */
 
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../harness/seed.ts";
 import { toLatin1 } from "../../base/encoding/latin1.ts";
 import { cellOf, fieldsOf } from "../../console/record_text.ts";
@@ -11,9 +11,9 @@ import {
 } from "../../proto/formats/extended_json.ts";
 import { typedValueJson } from "../../proto/formats/index_text.ts";
 
-Deno.test("console: a record is split into the JSON of its fields", () => {
+Deno.test("console: a record is split into the JSON of its fields", async () => {
   const records = fc.dictionary(fc.string(), fc.jsonValue());
-  fc.assert(fc.property(records, fc.nat(2), (record, indent) => {
+  await fc.assert(fc.property(records, fc.nat(2), (record, indent) => {
     const json = JSON.stringify(record, null, indent);
     const fields = fieldsOf(toLatin1(new TextEncoder().encode(json)))!;
     assertEquals(
@@ -50,8 +50,8 @@ Deno.test("console: a cell is exact and readable", () => {
   }
 });
 
-Deno.test("console: a date, or a text like a date, is typed as its cell shows it", () => {
-  fc.assert(fc.property(fc.date({ noInvalidDate: true }), (date) => {
+Deno.test("console: a date, or a text like a date, is typed as its cell shows it", async () => {
+  await fc.assert(fc.property(fc.date({ noInvalidDate: true }), (date) => {
     const whole = new Date(date.getTime() - date.getTime() % 1000);
     for (
       const value of [

@@ -10,7 +10,7 @@ import { packInto } from "../harness/packed.ts";
 import { type Client, connect } from "../../client/client.ts";
 
 const EXAMPLES = `${ROOT}examples`;
-const BUN = "bun@1.4.5";
+const BUN = "bun@1.5.0";
 const LINES_MAX = 150;
 
 /** The files of an example, without the folders that its installation adds. */

@@ -13,10 +13,10 @@ const PACKAGES = [
   "next@16.5.3",
   "react@19.3.1",
   "react-dom@19.3.1",
-  "typescript@5.9.3",
-  "@types/node@20.19.43",
-  "@types/react@19.3.4",
-  "vitest@4.1.12",
+  "typescript@7.1.2",
+  "@types/node@26.6.13",
+  "@types/react@19.3.5",
+  "vitest@5.1.2",
 ];
 
 /** A route that tells which edit of `lib/kv.ts` has loaded, and how many clients it has seen. */

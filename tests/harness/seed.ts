@@ -6,7 +6,7 @@
  * @module
  */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 
 const DEFAULT_SEED = 20261226;
 

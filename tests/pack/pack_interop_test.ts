@@ -16,11 +16,12 @@ import { type Outcome, outcomeOf, outputOf } from "../harness/outcome.ts";
 import { PackedProject } from "../harness/packed.ts";
 import { blocksOf } from "../harness/markdown.ts";
 
-const NODE_TYPES = "@types/node@26.6.12";
+const TYPESCRIPT = "typescript@7.1.2";
+const NODE_TYPES = "@types/node@26.6.13";
 const JEST = "jest@30.5.2";
 const PUBLINT = "publint@0.3.25";
-const ATTW = "@arethetypeswrong/cli@0.18.5";
-const BUN = "bun@1.4.5";
+const ATTW = "@arethetypeswrong/cli@0.18.6";
+const BUN = "bun@1.5.0";
 /** Runs a program with the packages of the project and only the network permission. */
 const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
 
@@ -392,7 +393,7 @@ async function installAndLint(project: PackedProject): Promise<void> {
     Deno.readDirSync(project.path),
     ({ name }) => `./${name}`,
   ).filter((name) => name.endsWith(".tgz"));
-  const tools = ["typescript", "esbuild"].map(toolVersion);
+  const tools = [TYPESCRIPT, toolVersion("esbuild")];
   const install = ["install", "--ignore-scripts", "--loglevel=error"];
   await project.run(
     "npm",

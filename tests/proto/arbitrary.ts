@@ -4,7 +4,7 @@
  * @module
  */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import protobuf from "protobufjs";
 import type { Scalar } from "../../scripts/generate/scalars.ts";
 import {

@@ -3,7 +3,7 @@
  */
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../harness/seed.ts";
 import protobuf from "protobufjs";
 import { encode, Reader, type Writer } from "../../base/encoding/protobuf.ts";
@@ -91,7 +91,7 @@ needs(
           .finish();
         assertEquals(read(new Reader(theirs).strict()), message, type.fullName);
       });
-      fc.assert(property, runs(10));
+      await fc.assert(property, runs(10));
     }
   },
 );
@@ -125,7 +125,7 @@ needs(
           }
         },
       );
-      fc.assert(property, runs(5));
+      await fc.assert(property, runs(5));
     }
   },
 );

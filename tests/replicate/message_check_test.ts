@@ -1,7 +1,7 @@
 /** Checks that no message can make a replica fail an assertion. */
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../harness/seed.ts";
 import type { CoreMessage, Input } from "../../replicate/effect.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
@@ -92,8 +92,8 @@ const input = fc.oneof(
   fc.nat(1000).map((id) => ({ type: "read", id })),
 );
 
-Deno.test("message check: no message makes a replica fail an assertion", () => {
-  fc.assert(
+Deno.test("message check: no message makes a replica fail an assertion", async () => {
+  await fc.assert(
     fc.property(fc.array(input, { maxLength: 60 }), (inputs) => {
       const host = startHost();
       const reads = new Set<number>();

@@ -4,7 +4,7 @@
  * @module
  */
 import { CURRENT } from "./requests.ts";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { SEED } from "../harness/seed.ts";
 import type { TransactRequest } from "../../store/command.ts";
 import type {

@@ -5,7 +5,7 @@ import { LeaseIndex, Leases } from "../../store/deadlines/leases.ts";
 import { KeyIndex } from "../../store/key_index/key_index.ts";
 import type { Footprint } from "../../store/users/footprint.ts";
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../harness/seed.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { type Caller, TRUSTED } from "../../store/users/caller.ts";
@@ -74,8 +74,8 @@ const permission = (bound: fc.Arbitrary<string>): fc.Arbitrary<Permission> =>
     database: fc.constant("orders"),
   }, { requiredKeys: ["access", "key", "rangeEnd"] });
 
-Deno.test("privileges: cover a range exactly if each of its keys is granted", () => {
-  fc.assert(
+Deno.test("privileges: cover a range exactly if each of its keys is granted", async () => {
+  await fc.assert(
     fc.property(
       fc.array(permission(bound), { maxLength: 5 }),
       fc.constantFrom("read", "write"),
@@ -169,10 +169,10 @@ class World {
   }
 }
 
-Deno.test("authorization: a user changes nothing and learns nothing beyond its permissions", () => {
+Deno.test("authorization: a user changes nothing and learns nothing beyond its permissions", async () => {
   let allowed = 0;
   const entry = fc.record({ key, lease, isPresent: fc.boolean() });
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(permission(key), { maxLength: 6 }),
       fc.array(entry, { maxLength: 8 }),
@@ -222,7 +222,7 @@ Deno.test("privileges: a declaration needs all keys, even if a range includes th
   assertEquals(allowedFrom("\0"), [true, true, true, true]);
 });
 
-Deno.test("authorization: the role for backups allows backups, and no change", () => {
+Deno.test("authorization: the role for backups allows backups, and no change", async () => {
   const world = new World();
   const refusalOf = (footprint: Footprint) => {
     const { store } = world;
@@ -252,7 +252,7 @@ Deno.test("authorization: the role for backups allows backups, and no change", (
   for (const footprint of forbidden) {
     assertEquals(refusalOf(footprint), "PERMISSION_DENIED", footprint.type);
   }
-  fc.assert(
+  await fc.assert(
     fc.property(
       request,
       (request) => world.do(request, ANN).events.length === 0,

@@ -1,7 +1,7 @@
 import { ANONYMOUS } from "../../store/users/caller.ts";
 import { assertEquals, assertGreater, assertThrows } from "@std/assert";
 import { serialize } from "node:v8";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../harness/seed.ts";
 import { plain } from "../harness/bytes.ts";
 import type { AtomicWriteRequest, Request } from "../../store/command.ts";
@@ -563,17 +563,17 @@ function followsModel(newRows: () => Rows) {
   );
 }
 
-Deno.test("store: behaves like the model, also after reloads and removal of rows", () => {
-  fc.assert(followsModel(() => new FakeRows(tinyMemory())), runs(200));
+Deno.test("store: behaves like the model, also after reloads and removal of rows", async () => {
+  await fc.assert(followsModel(() => new FakeRows(tinyMemory())), runs(200));
 });
 
-Deno.test("store: behaves like the model on SQLite, with a tiny cache of values", () => {
+Deno.test("store: behaves like the model on SQLite, with a tiny cache of values", async () => {
   using files = new CachedFiles(200);
-  fc.assert(followsModel(() => files.open()), runs(30));
+  await fc.assert(followsModel(() => files.open()), runs(30));
   assertGreater(files.hits, 0);
 });
 
-Deno.test("store: removes all rows that can't be read anymore", () => {
+Deno.test("store: removes all rows that can't be read anymore", async () => {
   const property = fc.property(
     fc.array(fc.oneof(put, deletion), { minLength: 1, maxLength: 40 }),
     fc.array(fc.nat(40), { maxLength: 4 }),
@@ -604,10 +604,10 @@ Deno.test("store: removes all rows that can't be read anymore", () => {
       assertEquals(rows.size, reachable.length);
     },
   );
-  fc.assert(property, runs(50));
+  await fc.assert(property, runs(50));
 });
 
-Deno.test("store: a restore yields the model, despite an interrupted one, retries and reloads", () => {
+Deno.test("store: a restore yields the model, despite an interrupted one, retries and reloads", async () => {
   const source = fc.array(action, { minLength: 8, maxLength: 30 }).map(
     (actions) => {
       const pair = new Pair();
@@ -657,5 +657,5 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
     }
     assertThrows(() => store.keys.get("a", 2e14 - 1), DkvError, "compacted");
   });
-  fc.assert(property, runs(50));
+  await fc.assert(property, runs(50));
 });

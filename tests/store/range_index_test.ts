@@ -1,11 +1,11 @@
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../harness/seed.ts";
 import { rangeOf } from "../../store/range.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
 import { RangeIndex } from "../../store/range_index.ts";
 
-Deno.test("range_index: finds exactly the ranges that contain a key", () => {
+Deno.test("range_index: finds exactly the ranges that contain a key", async () => {
   const key = fc.string({
     unit: fc.constantFrom("\0", "a", "\xff"),
     maxLength: 3,
@@ -16,7 +16,7 @@ Deno.test("range_index: finds exactly the ranges that contain a key", () => {
     end: fc.option(key),
     key,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 100 }), (steps) => {
       const index = new RangeIndex<number>();
       const model = new Map<number, Range>();

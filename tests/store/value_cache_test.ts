@@ -5,7 +5,7 @@ import {
   assertLessOrEqual,
   assertThrows,
 } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../harness/seed.ts";
 import { DkvError } from "../../base/errors.ts";
 import { KIB, MIB } from "../../base/limits.ts";
@@ -44,7 +44,7 @@ function rowsWith(
   return append(rows, positions(1, count), value);
 }
 
-Deno.test("value cache: a file gets only its own values, within the limit", () => {
+Deno.test("value cache: a file gets only its own values, within the limit", async () => {
   const step = fc.record({
     action: fc.constantFrom("add", "add", "add", "offer", "delete", "clear"),
     file: fc.nat(1),
@@ -53,7 +53,7 @@ Deno.test("value cache: a file gets only its own values, within the limit", () =
     length: fc.constantFrom(0, 1, 9000, 16 * KIB, 16 * KIB + 1),
   });
   const steps = fc.array(step, { maxLength: 100, size: "max" });
-  fc.assert(
+  await fc.assert(
     fc.property(steps, (steps) => {
       const cache = new ValueCache(MIB);
       cache.resize(96 * KIB);

@@ -1,14 +1,14 @@
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { DeadlineHeap } from "../../../base/collections/deadline_heap.ts";
 
-Deno.test("deadline_heap: agrees with a sorted list", () => {
+Deno.test("deadline_heap: agrees with a sorted list", async () => {
   const change = fc.tuple(
     fc.nat(200),
     fc.option(fc.nat(20), { nil: Infinity }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(change, { maxLength: 400, size: "max" }),
       (changes) => {

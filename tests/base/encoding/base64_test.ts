@@ -1,5 +1,5 @@
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Buffer } from "node:buffer";
 import "../../harness/seed.ts";
 import {
@@ -8,8 +8,8 @@ import {
   toBase64Url,
 } from "../../../base/encoding/base64.ts";
 
-Deno.test("base64: agrees with Buffer, and reads what it has written", () => {
-  fc.assert(
+Deno.test("base64: agrees with Buffer, and reads what it has written", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 20_000, size: "max" }), (bytes) => {
       const buffer = Buffer.from(bytes);
       const url = buffer.toString("base64url");

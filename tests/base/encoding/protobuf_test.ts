@@ -1,6 +1,6 @@
 import { Buffer } from "node:buffer";
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import protobuf from "protobufjs";
 import { Reader, Writer } from "../../../base/encoding/protobuf.ts";
@@ -8,14 +8,14 @@ import { AssertionError, DkvError } from "../../../base/errors.ts";
 
 const Sample = protobuf.parse(`
   syntax = "proto3";
-  message Sample { bytes data = 1; Sample nested = 2; repeated sint64 signs = 3; }
+  message Sample { optional bytes data = 1; Sample nested = 2; repeated sint64 signs = 3; }
 `).root.resolveAll().lookupType("Sample");
 
 const writer = new Writer();
 
 // `tests/proto/generated_test.ts` compares the methods that generated codecs use with protobufjs.
-Deno.test("Writer: a wrong guess of a size changes no byte, and signed numbers are as in protobufjs", () => {
-  fc.assert(fc.property(
+Deno.test("Writer: a wrong guess of a size changes no byte, and signed numbers are as in protobufjs", async () => {
+  await fc.assert(fc.property(
     fc.uint8Array({ maxLength: 300 }),
     fc.array(fc.integer({ min: -(2 ** 52) + 1, max: 2 ** 52 - 1 }), {
       minLength: 1,

@@ -1,7 +1,7 @@
 /** The lines of an export restore every byte, and the lines of other stores are refused. */
 
 import { assertEquals, assertMatch, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { CommandError } from "../../../cli/exit.ts";
 import { exportLines, parseRecord } from "../../../cli/import/export_lines.ts";
 import { formatRecord } from "../../../client/admin/export_format.ts";
@@ -11,13 +11,13 @@ import { assertRefused, recordsOf } from "./reading.ts";
 /** Characters with a special meaning in JSON, in lines or in UTF-8. */
 const CHARACTERS = ["a", "\n", "\0", '"', "\\", "\u2028", "\ufeff", "ü", "😀"];
 
-Deno.test("export_lines: formatting and parsing restore any bytes", () => {
+Deno.test("export_lines: formatting and parsing restore any bytes", async () => {
   const bytes = fc.oneof(
     fc.uint8Array({ minLength: 1, maxLength: 40 }),
     fc.array(fc.constantFrom(...CHARACTERS), { minLength: 1 })
       .map((text) => new TextEncoder().encode(text.join(""))),
   );
-  fc.assert(fc.property(bytes, bytes, (key, value) => {
+  await fc.assert(fc.property(bytes, bytes, (key, value) => {
     const line = formatRecord({ key, value });
     assertEquals(line.indexOf("\n"), -1);
     assertEquals(parseRecord(line), { key, value });

@@ -1,7 +1,7 @@
 /** JSON objects become records with their own text, in any layout. */
 
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { jsonRecords } from "../../../cli/import/json_records.ts";
 import "../../harness/seed.ts";
 import { assertRefused, recordsOf } from "./reading.ts";
@@ -11,7 +11,7 @@ const USERS = jsonRecords({ prefix: "user/", key: "id" });
 Deno.test("json_records: lines, arrays and indented objects give the same records", async () => {
   const texts = fc.string({ unit: fc.constantFrom(...'{}[]",\\\n\r ü') });
   const values = fc.array(fc.oneof(fc.jsonValue(), texts), { maxLength: 4 });
-  await fc.assert(fc.asyncProperty(values, async (values) => {
+  await fc.assert(fc.property(values, async (values) => {
     const rows = values.map((value, id) => ({ id, value }));
     for (
       const text of [

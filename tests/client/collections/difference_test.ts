@@ -1,7 +1,7 @@
 /** The shortcuts for values that a schema leaves alone give the same answers as the long way. */
 
 import { assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Buffer } from "node:buffer";
 import { z } from "zod";
 import "../../harness/seed.ts";
@@ -15,7 +15,7 @@ import { parseJson, toStored } from "../../../client/collections/schema.ts";
 import { toBytes } from "../../../client/calls/keys.ts";
 import { decodeExtendedJson } from "../../../proto/formats/extended_json.ts";
 
-Deno.test("difference: two values are equal if they have no differences", () => {
+Deno.test("difference: two values are equal if they have no differences", async () => {
   const texts = [
     ...["0", "-0", '"0"', "null", "[]", "{}", "[0]", "[[]]", '{"0":0}'],
     ...['{"a":0}', '{"a":{}}', '{"a":0,"b":0}', '{"b":0,"a":0}'],
@@ -34,7 +34,7 @@ Deno.test("difference: two values are equal if they have no differences", () => 
     assertEquals(isEqual(old, next), differences(old, next).length === 0);
     assertEquals(isEqual(old, copyRecordValue(old)), true);
   });
-  fc.assert(agree, { numRuns: 3000 });
+  await fc.assert(agree, { numRuns: 3000 });
 });
 
 Deno.test("values: a put runs a schema once, unless a read might see another value", () => {

@@ -1,7 +1,7 @@
 /** Records that other programs have written keep their text in `update` and `migrate`. */
 
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { z } from "zod";
 import { clientSteps, rejectsWith } from "../helpers.ts";
@@ -101,7 +101,7 @@ clientSteps("exact records", {
       schemaOf(z.looseObject),
     );
     await fc.assert(
-      fc.asyncProperty(record, schemas, async (text, schema) => {
+      fc.property(record, schemas, async (text, schema) => {
         const collection = kv.collection<Counted>("random/", schema);
         await collection.raw.put("a", text.replace("COUNT", "0.0"));
         await collection.update("a", count);

@@ -5,7 +5,7 @@
  */
 
 import { assertEquals, assertGreater } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { z } from "zod";
 import { type Client, is } from "../../../client/client.ts";
 import "../../harness/seed.ts";
@@ -192,7 +192,7 @@ clientSteps("random filters and totals", {
       question,
     });
     let conflicts = 0;
-    const property = fc.asyncProperty(story, async (story) => {
+    const property = fc.property(story, async (story) => {
       const { before, own, clears, others, question } = story;
       await send(kv, before);
       assertEquals(

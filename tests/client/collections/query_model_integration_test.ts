@@ -5,7 +5,7 @@
  */
 
 import { assertEquals, assertGreater } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   type Client,
   type RangeBounds,
@@ -197,7 +197,7 @@ async function check(
     query: anyQuery.map((query) => ({ ...query, descending })),
   });
   let conflicts = 0;
-  const property = fc.asyncProperty(
+  const property = fc.property(
     story,
     async ({ before, own, others, query }) => {
       await collection.deleteRange({ prefix: "" });

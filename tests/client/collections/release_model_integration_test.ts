@@ -4,7 +4,7 @@
  */
 
 import { assertEquals, assertGreater } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
 import type { Client } from "../../../client/client.ts";
@@ -192,7 +192,7 @@ clientSteps("random releases of collections", {
   async "defaults, upgrades and an old release that writes"(kv) {
     const answers: (number | null)[] = [];
     let stories = 0;
-    const property = fc.asyncProperty(
+    const property = fc.property(
       anyRelease,
       fc.array(anyStep, { minLength: 20, maxLength: 25 }),
       async (release, steps) => {

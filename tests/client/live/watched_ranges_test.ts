@@ -1,5 +1,5 @@
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { prefixEnd } from "../../../base/encoding/latin1.ts";
 import { includes, type Span } from "../../../client/calls/span.ts";
 import { watchedRanges } from "../../../client/live/watched_ranges.ts";
@@ -53,7 +53,7 @@ Deno.test("watchedRanges: without folders, each read has its own range", () => {
   assertEquals(watched(spans, { isAllowed: false }), spans.map(keysOf));
 });
 
-Deno.test("watchedRanges: each key that was read is watched", () => {
+Deno.test("watchedRanges: each key that was read is watched", async () => {
   const name = fc.string({
     unit: fc.constantFrom(..."a/:0\xff"),
     maxLength: 4,
@@ -69,7 +69,7 @@ Deno.test("watchedRanges: each key that was read is watched", () => {
     prefix: fc.constantFrom("", "a/"),
     others: fc.array(name),
   });
-  fc.assert(fc.property(reads, ({ keySpans, others, ...options }) => {
+  await fc.assert(fc.property(reads, ({ keySpans, others, ...options }) => {
     const ranges = watched(keySpans, options);
     for (const name of [...others, ...keySpans.map(({ start }) => start)]) {
       const isIn = (spans: Span[]) => spans.some((one) => includes(one, name));

@@ -1,11 +1,11 @@
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { ExpiringKeys } from "../../../client/recipes/expiring_keys.ts";
 
-Deno.test("expiring keys: they agree with a map", () => {
+Deno.test("expiring keys: they agree with a map", async () => {
   const step = fc.tuple(fc.constantFrom("", ..."abcde"), fc.option(fc.nat(9)));
-  fc.assert(fc.property(fc.array(step, { minLength: 30 }), (steps) => {
+  await fc.assert(fc.property(fc.array(step, { minLength: 30 }), (steps) => {
     const keys = new ExpiringKeys();
     const model = new Map<string, number>();
     for (const [name, atMs] of steps) {

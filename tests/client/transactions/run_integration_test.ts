@@ -1,7 +1,7 @@
 /** A transaction conflicts with, and waits for, only the writes that would change its answers. */
 
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type Client, type Tx, unchecked } from "../../../client/client.ts";
 import { eventually } from "../../harness/cluster.ts";
 import "../../harness/seed.ts";
@@ -105,7 +105,7 @@ clientSteps("runs of transactions", {
     await notes.by("tags").count();
     const writes = fc.array(write, { maxLength: 6 });
     const steps = fc.array(step, { minLength: 3, maxLength: 8 });
-    const property = fc.asyncProperty(
+    const property = fc.property(
       fc.record({ before: writes, others: writes, steps, at: fc.nat(7) }),
       async ({ before, others, steps, at }) => {
         const commit = (all: Step[]) =>

@@ -12,10 +12,10 @@ async function startTracing() {
   const { AsyncLocalStorageContextManager } = await import(
     "@opentelemetry/context-async-hooks"
   );
-  const sdk = await import("@opentelemetry/sdk-trace-base");
+  const sdk = await import("@opentelemetry/sdk-trace");
   const exporter = new sdk.InMemorySpanExporter();
-  const provider = new sdk.BasicTracerProvider({
-    spanProcessors: [new sdk.SimpleSpanProcessor(exporter)],
+  const provider = new sdk.TracerProvider({
+    spanProcessors: [new sdk.SimpleSpanProcessor({ exporter })],
   });
   trace.setGlobalTracerProvider(provider);
   context.setGlobalContextManager(new AsyncLocalStorageContextManager());

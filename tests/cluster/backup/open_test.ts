@@ -12,7 +12,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import { cpSync } from "node:fs";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { FULL_GROWTH_BYTES_MAX } from "../../../cluster/disk/timeline_table.ts";
 import "../../harness/seed.ts";
 import {
@@ -82,9 +82,9 @@ const history = fc.array(fc.array(fc.array(request), { maxLength: 3 }), {
 needs(
   ["read", "write"],
   "backup/open: has the state at every time and revision, whichever replica was read",
-  () =>
-    fc.assert(
-      fc.asyncProperty(history, async (rounds) => {
+  async () =>
+    await fc.assert(
+      fc.property(history, async (rounds) => {
         await using dir = await tempDir();
         // Each ends its blocks only when it is read, so their blocks overlap.
         using one = new Replica(), other = new Replica();

@@ -8,7 +8,7 @@
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import { KIB, MIB } from "../../../base/limits.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { AssertionError, DkvError } from "../../../base/errors.ts";
 import type { GroupLog, JournalMark } from "../../../cluster/disk/group_log.ts";
@@ -375,7 +375,7 @@ class ModeledJournal {
   }
 }
 
-Deno.test("journal: each group has a list of entries through truncation, crashes and restarts", () => {
+Deno.test("journal: each group has a list of entries through truncation, crashes and restarts", async () => {
   const action = fc.record({
     type: fc.constantFrom(...ACTIONS),
     count: fc.nat(4),
@@ -392,7 +392,7 @@ Deno.test("journal: each group has a list of entries through truncation, crashes
     seen.released = Math.max(seen.released, journal.released);
     seen.segments = Math.max(seen.segments, ...journal.segments.list());
   };
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.integer({ min: 1, max: GROUPS.length }),
       fc.array(fc.tuple(fc.nat(5), action), { minLength: 40, maxLength: 120 }),

@@ -6,7 +6,7 @@
  */
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import type { OnDurable } from "../../../base/files/background_files.ts";
 import { KIB } from "../../../base/limits.ts";
@@ -134,7 +134,7 @@ const ACTIONS = [
   ...["end", "end", "end", "end", "end", "end", "end", "end", "restart"],
 ] as const;
 
-Deno.test("spare segments: chores never block, and a crash at any step loses nothing", () => {
+Deno.test("spare segments: chores never block, and a crash at any step loses nothing", async () => {
   const action = fc.record({
     type: fc.constantFrom(...ACTIONS),
     choice: fc.nat(5),
@@ -142,7 +142,7 @@ Deno.test("spare segments: chores never block, and a crash at any step loses not
   });
   const actions = fc.array(action, { minLength: 100, maxLength: 200 });
   const reserves = fc.constantFrom(0, SEGMENT_BYTES, 3 * SEGMENT_BYTES);
-  const coins = fc.infiniteStream(fc.boolean());
+  const coins = fc.iterator(fc.boolean(), { minLength: Infinity });
   const property = fc.property(reserves, actions, coins, (...drawn) => {
     const [reserveBytes, actions, coins] = drawn;
     const survives = () => coins.next().value as boolean;
@@ -167,7 +167,7 @@ Deno.test("spare segments: chores never block, and a crash at any step loses not
     process.endSyncs();
     assertEquals(process.durableIndex, process.log.lastIndex);
   });
-  fc.assert(property, { numRuns: 60, endOnFailure: true });
+  await fc.assert(property, { numRuns: 60, endOnFailure: true });
 });
 
 Deno.test("spare segments: frames wait for a slow chore instead of using up the reserve", () => {

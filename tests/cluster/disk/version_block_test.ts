@@ -11,7 +11,7 @@ import {
   assertLessOrEqual,
   assertThrows,
 } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import {
   Block,
@@ -69,8 +69,8 @@ function metaOf({ value, ...meta }: VersionRow): unknown {
   return { ...meta, valueBytes: value.length };
 }
 
-Deno.test("version block: returns all versions, and each one by its position", () => {
-  fc.assert(
+Deno.test("version block: returns all versions, and each one by its position", async () => {
+  await fc.assert(
     fc.property(anyVersions(7), (versions) => {
       const blocks = blocksOf(versions).map((row) => new Block(row, PATH));
       assertEquals(
@@ -110,8 +110,8 @@ Deno.test("version block: is smaller than a quarter of a page, unless a single v
   assert(blocks[1]![4] === large.value);
 });
 
-Deno.test("version block: a changed byte is detected", () => {
-  fc.assert(
+Deno.test("version block: a changed byte is detected", async () => {
+  await fc.assert(
     fc.property(
       anyVersions(1),
       fc.nat(),
@@ -184,8 +184,8 @@ Deno.test("version block: scattered values don't keep their blocks in memory", (
   rows.close();
 });
 
-Deno.test("version block: a disk returns the same versions as a list", () => {
-  fc.assert(
+Deno.test("version block: a disk returns the same versions as a list", async () => {
+  await fc.assert(
     fc.property(fc.array(anyStep, { maxLength: 40 }), (steps) => {
       let rows = new SqliteRows({ path: ":memory:" });
       let held: VersionRow[] = [];

@@ -1,5 +1,5 @@
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import type protobuf from "protobufjs";
 import { LIMITS } from "../../../base/limits.ts";
@@ -36,14 +36,14 @@ function accepted(command: Command): number {
 needs(
   ["read"],
   "forwarded proposals: the store can apply every command that is accepted",
-  () => {
+  async () => {
     const schema = new Schema(TARGETS.find(({ name }) => name === "entry")!);
     const type = schema.definitions.find(({ name }) => name === "Command");
     const anyCommand =
       (anyOf(type as protobuf.Type, schema) as fc.Arbitrary<Command>)
         .map((command) => ({ ...command, origin: 1 }));
     let count = 0;
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(anyCommand, { maxLength: 8 }), (commands) => {
         const { store } = emptyStore();
         for (const command of commands) {

@@ -8,7 +8,7 @@
 // deno-lint-ignore-file no-import-prefix
 
 import { assertEquals } from "@std/assert";
-import axe from "npm:axe-core@4.14.1";
+import axe from "npm:axe-core@4.14.2";
 import {
   type Browser,
   type BrowserContextOptions,

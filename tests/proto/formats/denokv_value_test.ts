@@ -1,5 +1,5 @@
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import {
   decodeStoredValue,
@@ -69,7 +69,7 @@ Deno.test("denokv value: rejects everything that is not a serialized number", ()
   );
 });
 
-Deno.test("denokv value: encoding and decoding a number returns the same number", () => {
+Deno.test("denokv value: encoding and decoding a number returns the same number", async () => {
   const number = fc.oneof(
     fc.record({
       type: fc.constant("number" as const),
@@ -81,7 +81,7 @@ Deno.test("denokv value: encoding and decoding a number returns the same number"
       value: fc.bigInt({ min: 0n, max: 2n ** 64n - 1n }),
     }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(number, (one) => {
       assertEquals(toDenoKvNumber(fromDenoKvNumber(one)), { ...one });
     }),

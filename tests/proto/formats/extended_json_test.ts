@@ -1,5 +1,5 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import {
   decodeExtendedJson,
@@ -30,7 +30,7 @@ Deno.test("extended JSON: dates, bigints and bytes have MongoDB's forms", () => 
   assertEquals(encodeExtendedJson({ list }), '{"list":[1]}');
 });
 
-Deno.test("extended JSON: every value comes back equal", () => {
+Deno.test("extended JSON: every value comes back equal", async () => {
   const values = fc.anything({
     maxDepth: 2,
     maxKeys: 4,
@@ -44,7 +44,7 @@ Deno.test("extended JSON: every value comes back equal", () => {
       fc.uint8Array(),
     ],
   });
-  fc.assert(fc.property(values, (value) => {
+  await fc.assert(fc.property(values, (value) => {
     assertEquals(decodeExtendedJson(encodeExtendedJson(value)), value);
   }));
 });
@@ -96,7 +96,7 @@ Deno.test("extended JSON: an invalid wrapper stays an object, and __proto__ a fi
   assertEquals(encodeExtendedJson(decodeExtendedJson(text)), text);
 });
 
-Deno.test("extended JSON: a timestamp has the time that Date gives it, on every day that exists", () => {
+Deno.test("extended JSON: a timestamp has the time that Date gives it, on every day that exists", async () => {
   const digits = (max: number, length = 2) =>
     fc.nat(max).map((number) => `${number}`.padStart(length, "0"));
   const year = fc.oneof(
@@ -116,5 +116,5 @@ Deno.test("extended JSON: a timestamp has the time that Date gives it, on every 
       exists ? new Date($date) : { $date },
     );
   });
-  fc.assert(agree, { numRuns: 5000 });
+  await fc.assert(agree, { numRuns: 5000 });
 });

@@ -1,5 +1,5 @@
 import { assertEquals, assertNotEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { FieldPicker } from "../../../proto/formats/field_picker.ts";
 import { decodeStrictly } from "../../../base/encoding/utf8.ts";
 import { isContainer, parseExactly } from "../../../proto/formats/json_text.ts";
@@ -52,10 +52,10 @@ const { object } = fc.letrec<Record<"object" | "value", string>>((tie) => ({
     .map((fields) => `{${fields.map(([a, b, c, d]) => `${a}${b}${c}:${d}`)}}`),
 }));
 
-Deno.test("field picker: finds what the parser finds", () => {
-  fc.assert(
-    fc.property(space, object, space, (...parts) => {
-      const bytes = encoder.encode(parts.join(""));
+Deno.test("field picker: finds what the parser finds", async () => {
+  await fc.assert(
+    fc.property(space, object, space, (before, text, after) => {
+      const bytes = encoder.encode(before + text + after);
       assertNotEquals(pick(bytes), null);
       assertEquals(pick(bytes), parse(bytes));
     }),
@@ -63,13 +63,13 @@ Deno.test("field picker: finds what the parser finds", () => {
   );
 });
 
-Deno.test("field picker: accepts a damaged text only if the parser does", () => {
+Deno.test("field picker: accepts a damaged text only if the parser does", async () => {
   const byte = fc.oneof(
     fc.constantFrom(...encoder.encode('{}[]",:\\0-.eu \n')),
     fc.nat(255),
   );
   const edit = fc.tuple(fc.nat(), fc.nat(2), fc.array(byte, { maxLength: 1 }));
-  fc.assert(
+  await fc.assert(
     fc.property(object, edit, (text, [place, removed, added]) => {
       const whole = [...encoder.encode(text)];
       whole.splice(place % (whole.length + 1), removed, ...added);

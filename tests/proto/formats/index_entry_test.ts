@@ -1,7 +1,7 @@
 /** Which entries a record has in an index, and how they sort. */
 
 import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
@@ -172,9 +172,9 @@ Deno.test("index entries: bounds select the same values in both directions", () 
   }
 });
 
-Deno.test("index entries: any two numbers sort by their size", () => {
+Deno.test("index entries: any two numbers sort by their size", async () => {
   const number = fc.double({ noNaN: true, min: -1e308, max: 1e308 });
-  fc.assert(
+  await fc.assert(
     fc.property(number, number, (a, b) => tuple(a) < tuple(b) === a < b),
   );
 });

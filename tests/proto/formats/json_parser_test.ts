@@ -1,5 +1,5 @@
 import { assertEquals, assertGreater } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { allSteps } from "../../../base/resources/scheduler.ts";
 import { stepsOf, UNMETERED } from "../../../base/resources/work.ts";
 import { parseInSteps } from "../../../proto/formats/json_parser.ts";
@@ -20,7 +20,7 @@ function outcomeOf(parser: (text: string) => unknown, text: string): string {
   }
 }
 
-Deno.test("JSON parser: accepts and refuses the same texts as JSON.parse", () => {
+Deno.test("JSON parser: accepts and refuses the same texts as JSON.parse", async () => {
   const token = fc.constantFrom(
     ...'{}[],:"\\ \n\v\0-+.eE01',
     "",
@@ -34,7 +34,7 @@ Deno.test("JSON parser: accepts and refuses the same texts as JSON.parse", () =>
   const edits = fc.array(fc.tuple(fc.nat(), fc.nat(2), token), {
     maxLength: 2,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.json(), edits, (text, edits) => {
       for (const [offset, removed, added] of edits) {
         const at = offset % (text.length + 1);

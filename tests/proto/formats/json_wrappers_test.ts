@@ -2,7 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import * as bson from "bson";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import {
   decodeExtendedJson,
@@ -19,7 +19,7 @@ const int64 = fc.bigInt(-(2n ** 63n), 2n ** 63n - 1n);
 const date = fc.date({ noInvalidDate: true });
 const decimal = (text: string) => bson.Decimal128.fromString(text);
 
-Deno.test("wrappers: dkv and bson read each other's numbers, dates and bytes", () => {
+Deno.test("wrappers: dkv and bson read each other's numbers, dates and bytes", async () => {
   const pairs = fc.oneof(
     fc.integer().map((value) => [value, new bson.Int32(value)]),
     // bson 7.4.0 writes larger doubles with other digits.
@@ -32,7 +32,7 @@ Deno.test("wrappers: dkv and bson read each other's numbers, dates and bytes", (
     date.map((value) => [value, value]),
     fc.uint8Array().map((value) => [value, new bson.Binary(value)]),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(pairs, ([ours, theirs]) => {
       assertEquals(decodeExtendedJson(canonical(theirs)), ours);
       const read = EJSON.parse(encodeExtendedJson(ours), { useBigInt64: true });
@@ -45,14 +45,14 @@ Deno.test("wrappers: dkv and bson read each other's numbers, dates and bytes", (
   );
 });
 
-Deno.test("wrappers: relaxed and legacy dates are the dates that bson reads", () => {
+Deno.test("wrappers: relaxed and legacy dates are the dates that bson reads", async () => {
   const times = fc.date({
     min: new Date(0),
     max: new Date(2e14),
     noInvalidDate: true,
   });
   const zones = fc.constantFrom("Z", "456Z", "+0200", "-0330", "+05:45");
-  fc.assert(fc.property(times, zones, (time, zone) => {
+  await fc.assert(fc.property(times, zones, (time, zone) => {
     for (const $date of [time.toISOString().replace("Z", zone), -time]) {
       const text = JSON.stringify({ $date });
       assertEquals(
@@ -81,15 +81,15 @@ Deno.test("wrappers: bson's other types pass through", () => {
   assertEquals(encodeExtendedJson(decodeExtendedJson(text)), text);
 });
 
-Deno.test("wrappers: an index sorts bson's ids by their bytes, and its decimals as numbers", () => {
+Deno.test("wrappers: an index sorts bson's ids by their bytes, and its decimals as numbers", async () => {
   const indexed = (value: unknown) => encodeQueryValue(canonical(value));
   const objectId = bytes(12).map((id) => new bson.ObjectId(id));
   const uuid = bytes(16).map((id) => new bson.UUID(id));
   const ids = fc.oneof(fc.tuple(objectId, objectId), fc.tuple(uuid, uuid));
-  fc.assert(fc.property(ids, ([a, b]) => {
+  await fc.assert(fc.property(ids, ([a, b]) => {
     assertEquals(indexed(a) < indexed(b), a.toHexString() < b.toHexString());
   }));
-  fc.assert(fc.property(fc.oneof(fc.double(), int64), (number) => {
+  await fc.assert(fc.property(fc.oneof(fc.double(), int64), (number) => {
     assertEquals(
       indexed(decimal(`${number}`)),
       encodeQueryValue(encodeExtendedJson(number)),

@@ -1,5 +1,5 @@
 import { assertEquals, assertLess } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { allSteps } from "../../../base/resources/scheduler.ts";
 import { type Meter, UNMETERED } from "../../../base/resources/work.ts";
 import {
@@ -37,7 +37,7 @@ Deno.test("record fields: the work on an array doesn't grow with its indexes and
   );
 });
 
-Deno.test("record fields: the entries in an index depend neither on other indexes nor on the parser", () => {
+Deno.test("record fields: the entries in an index depend neither on other indexes nor on the parser", async () => {
   const name = fc.constantFrom("a", "b", "c", "d", "0", "$date", "$numberLong");
   const { object } = fc.letrec<{ object: object; value: unknown }>((tie) => ({
     object: fc.dictionary(name, tie("value"), { maxKeys: 5 }),
@@ -59,7 +59,7 @@ Deno.test("record fields: the entries in an index depend neither on other indexe
       { maxLength: 1 },
     ),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(object, fc.array(index), (record, indexes) => {
       // With a large integer, a record gets the parser that can pause.
       const alone = indexes.flatMap((index) =>

@@ -1,5 +1,5 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { allSteps } from "../../../base/resources/scheduler.ts";
@@ -52,8 +52,8 @@ function tuplesIn(json: unknown, index: Parameters<typeof rulesOf>[0]) {
   return allSteps(tuplesOf(value, options))[0]!;
 }
 
-Deno.test("filter: a value selects the records of a partial index", () => {
-  fc.assert(
+Deno.test("filter: a value selects the records of a partial index", async () => {
+  await fc.assert(
     fc.property(record, path, operand, (json, field, equals) => {
       const tuples = tuplesIn(json, {
         fields: ["c"],
@@ -69,9 +69,9 @@ Deno.test("filter: a value selects the records of a partial index", () => {
   );
 });
 
-Deno.test("filter: a bound selects the records in the range of an index", () => {
+Deno.test("filter: a bound selects the records in the range of an index", async () => {
   const name = fc.constantFrom("gt", "gte", "lt", "lte");
-  fc.assert(
+  await fc.assert(
     fc.property(record, path, name, operand, (json, field, name, bound) => {
       const index = { fields: [field] }, tuples = tuplesIn(json, index);
       if (isUnindexable(tuples)) return;
@@ -133,14 +133,14 @@ Deno.test("filter: refuses invalid and oversized conditions", () => {
   }
 });
 
-Deno.test("filter: a value that is read from an entry is the record's value", () => {
+Deno.test("filter: a value that is read from an entry is the record's value", async () => {
   const value = fc.oneof(
     fc.double({ noNaN: true, noDefaultInfinity: true }),
     fc.maxSafeInteger(),
     fc.integer().map((cents) => cents / 100),
     fc.string({ unit: "binary" }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(value, (value) => {
       const plain = plainValueOf(encodeValue(value)!);
       assert(plain === undefined || plain === value, `${plain}`);

@@ -1,7 +1,7 @@
 /** A response in pieces has the same bytes as the whole response from the generated codec. */
 
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { Buffer } from "node:buffer";
 import { joinBytes, lengthOf, piecesOf } from "../../../base/encoding/bytes.ts";
@@ -56,7 +56,7 @@ function assertSame(pieces: readonly Uint8Array[], whole: Uint8Array): void {
   assertEquals(Buffer.compare(joinBytes(pieces), whole), 0);
 }
 
-Deno.test("etcd/large responses: a range has the size that it announces", () => {
+Deno.test("etcd/large responses: a range has the size that it announces", async () => {
   const property = fc.property(fc.array(entry), (kvs) => {
     const ranges = new RangeReader(() => sourceOf(kvs));
     const query = { operation: READ_ALL, at: { revision: 1 } };
@@ -72,11 +72,11 @@ Deno.test("etcd/large responses: a range has the size that it announces", () => 
     assertEquals(lengthOf(parts), whole.length);
     assertSame([...piecesOf(parts)], whole);
   });
-  fc.assert(property, runs(200));
+  await fc.assert(property, runs(200));
 });
 
 // The list of k8s.io/apiserver stops reading `RangeStream` once it has `limit` entries.
-Deno.test("etcd/large responses: Kubernetes 1.37 gets the header with the last entry of a stream", () => {
+Deno.test("etcd/large responses: Kubernetes 1.37 gets the header with the last entry of a stream", async () => {
   const property = fc.property(fc.array(entry), (kvs) => {
     const ranges = new RangeReader(() => sourceOf(kvs));
     const query = { operation: READ_ALL, at: { revision: 1 } };
@@ -92,10 +92,10 @@ Deno.test("etcd/large responses: Kubernetes 1.37 gets the header with the last e
     assertSame(pieces, whole);
     assertEquals(pieces.at(-1)!.length > end.length, kvs.length > 0);
   });
-  fc.assert(property, runs(50));
+  await fc.assert(property, runs(50));
 });
 
-Deno.test("etcd/large responses: the events of a watch", () => {
+Deno.test("etcd/large responses: the events of a watch", async () => {
   const property = fc.property(
     fc.array(fc.tuple(entry, fc.option(entry))),
     (pairs) => {
@@ -115,5 +115,5 @@ Deno.test("etcd/large responses: the events of a watch", () => {
       );
     },
   );
-  fc.assert(property, runs(50));
+  await fc.assert(property, runs(50));
 });

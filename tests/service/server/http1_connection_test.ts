@@ -1,7 +1,7 @@
 /** The server's end of HTTP/1.1: what it accepts, and what it sends. */
 
 import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { Http1Connection } from "../../../service/server/http1_connection.ts";
 import { headerOf } from "../../../base/http2/headers.ts";
@@ -252,9 +252,9 @@ Deno.test("http1: the time to trim a header is linear", () => {
   assertLess(tookMs, 5000);
 });
 
-Deno.test("http1: damaged requests have the same result, however they are split", () => {
+Deno.test("http1: damaged requests have the same result, however they are split", async () => {
   const requests = ACCEPTED.map(([text]) => [...bytes(text)]);
-  fc.assert(fc.property(
+  await fc.assert(fc.property(
     fc.constantFrom(...requests),
     fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 2 }),
     fc.array(fc.integer({ min: 1, max: 40 }), { minLength: 1 }),

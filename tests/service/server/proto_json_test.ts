@@ -4,7 +4,7 @@
  */
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import protobuf from "protobufjs";
 import { DkvError } from "../../../base/errors.ts";
@@ -57,8 +57,8 @@ const { tree } = fc.letrec((tie) => ({
 }));
 const pieceSizes = fc.integer({ min: 1, max: 60 });
 
-Deno.test("proto json: a message survives a round trip, however its bytes are divided", () => {
-  fc.assert(fc.property(tree, pieceSizes, (value, size) => {
+Deno.test("proto json: a message survives a round trip, however its bytes are divided", async () => {
+  await fc.assert(fc.property(tree, pieceSizes, (value, size) => {
     assertEquals(roundTrip(JSON.stringify(value), size), value);
   }));
 });
@@ -78,7 +78,7 @@ Deno.test("proto json: accepts the spellings of both versions of grpc-gateway", 
   }
 });
 
-Deno.test("proto json: refuses values that don't fit their fields", () => {
+Deno.test("proto json: refuses values that don't fit their fields", async () => {
   const texts =
     `{ [] 1 {"color":"green"} {"color":"toString"} {"flag":"true"} {"text":1}
     {"big":-1} {"big":1.5} {"big":""} {"lease_id":9223372036854775808} {"small":4294967296}
@@ -93,7 +93,7 @@ Deno.test("proto json: refuses values that don't fit their fields", () => {
     assertEquals(error.code, "MALFORMED");
   }
   const names = fc.constantFrom(...Object.keys(TREE.fields));
-  fc.assert(fc.property(fc.dictionary(names, fc.jsonValue()), (value) => {
+  await fc.assert(fc.property(fc.dictionary(names, fc.jsonValue()), (value) => {
     try {
       roundTrip(JSON.stringify(value));
     } catch (error) {
@@ -102,9 +102,9 @@ Deno.test("proto json: refuses values that don't fit their fields", () => {
   }));
 });
 
-Deno.test("json splitter: finds the texts in a body, however its bytes are divided", () => {
+Deno.test("json splitter: finds the texts in a body, however its bytes are divided", async () => {
   const trees = fc.array(tree, { maxLength: 3 });
-  fc.assert(fc.property(trees, pieceSizes, (values, size) => {
+  await fc.assert(fc.property(trees, pieceSizes, (values, size) => {
     const texts = values.map((value) => JSON.stringify(value, null, size % 2));
     const body = new TextEncoder().encode(
       `${texts.join(" ".repeat(size % 3))}\n`,

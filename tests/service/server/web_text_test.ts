@@ -1,13 +1,13 @@
 import { assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { Buffer } from "node:buffer";
 import { DkvError } from "../../../base/errors.ts";
 import { WebTextDecoder } from "../../../service/server/web_text.ts";
 
-Deno.test("web text: a body of padded parts is decoded, wherever the network cuts it", () => {
+Deno.test("web text: a body of padded parts is decoded, wherever the network cuts it", async () => {
   const parts = fc.array(fc.uint8Array());
-  fc.assert(
+  await fc.assert(
     fc.property(parts, fc.integer({ min: 1, max: 9 }), (parts, step) => {
       const texts = parts.map((part) => Buffer.from(part).toString("base64"));
       const body = Buffer.from(texts.join(""));

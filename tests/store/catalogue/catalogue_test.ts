@@ -1,6 +1,6 @@
 import type { StoreLimits } from "../../../store.ts";
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { Catalogue } from "../../../store/catalogue/catalogue.ts";
 import type {
@@ -209,7 +209,7 @@ Deno.test("catalogue: databases, groups, former replicas and draining nodes are 
   assertEquals(fixture.catalogue.isDraining("n2"), true);
 });
 
-Deno.test("catalogue: behaves like the model, also after it is loaded from disk", () => {
+Deno.test("catalogue: behaves like the model, also after it is loaded from disk", async () => {
   const change = catalogueChanges({
     database: fc.constantFrom("d1", "d2", "d3", "default", "D"),
     host: fc.oneof(
@@ -249,13 +249,13 @@ Deno.test("catalogue: behaves like the model, also after it is loaded from disk"
       ? settle(id, replicas.map((one) => one.id))
       : place(id, step.hosts);
   };
-  fc.assert(
+  await fc.assert(
     fc.property(steps, (steps) => compareWithModel(steps, toChange)),
     runs(150),
   );
 });
 
-Deno.test("catalogue: splits behave like the model, between moves and deletions", () => {
+Deno.test("catalogue: splits behave like the model, between moves and deletions", async () => {
   const hosts = ["n1", "n2", "n3"];
   const kinds = [
     ...["create", "delete", "limit", "replicas", "move", "settle", "settle"],
@@ -309,7 +309,7 @@ Deno.test("catalogue: splits behave like the model, between moves and deletions"
   };
   const start = ["a", "b"].map((name) => ({ kind: "create", name, number: 0 }));
   const limits = { shardsMax: 5, groupsMax: 8 };
-  fc.assert(
+  await fc.assert(
     fc.property(
       steps,
       (steps) => compareWithModel([...start, ...steps], toChange, limits),

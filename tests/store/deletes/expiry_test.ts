@@ -9,7 +9,7 @@ import {
   assertLess,
   assertLessOrEqual,
 } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { LIMITS } from "../../../base/limits.ts";
 import { allSteps } from "../../../base/resources/scheduler.ts";
 import { UNMETERED } from "../../../base/resources/work.ts";
@@ -237,13 +237,13 @@ const request = fc.oneof<fc.MaybeWeightedArbitrary<Request>[]>(
   ),
 );
 
-Deno.test("expiry: no command and no read can tell that keys are deleted late", () => {
+Deno.test("expiry: no command and no read can tell that keys are deleted late", async () => {
   const round = fc.record({
     afterMs: fc.nat(6),
     reloads: fc.boolean(),
     requests: fc.array(request, { maxLength: 10 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.integer({ min: 1, max: 12 }),
       fc.array(round, { minLength: 4 }),

@@ -1,7 +1,7 @@
 /** The bounds `$gt` and `$lte` in a view and in the log, before and after version 14. */
 
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import type { Index, IndexRange } from "../../../proto/generated/kvstore.ts";
@@ -84,7 +84,7 @@ const bound = fc.option(
   { nil: undefined, freq: 3 },
 );
 
-Deno.test("bounds: a query, a comparison and a delete select the values between them", () => {
+Deno.test("bounds: a query, a comparison and a delete select the values between them", async () => {
   const typeOf = (at: number) =>
     TYPES.findIndex((values) => values.includes(VALUES[at]!));
   const textOf = (operator: string, at: number) =>
@@ -119,7 +119,7 @@ Deno.test("bounds: a query, a comparison and a delete select the values between 
     assert(store.keys.get("held", store.revision));
     assertEquals(keysIn(store), outside.map(({ key }) => key));
   });
-  fc.assert(property, runs(200));
+  await fc.assert(property, runs(200));
 });
 
 Deno.test("bounds: the values decide whether a range is inverted, and each operator has its side", () => {

@@ -3,7 +3,7 @@
  */
 
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { leaseOfDeadline } from "../../../proto/formats/deadline.ts";
 import type { Request } from "../../../store/command.ts";
 import { prefixRange } from "../../../store/indexes/layout.ts";
@@ -38,11 +38,11 @@ const request = fc.oneof<fc.MaybeWeightedArbitrary<Request>[]>(
   key.map(del),
 );
 
-Deno.test("expiry minutes: a search finds each expired key of its range once", () => {
+Deno.test("expiry minutes: a search finds each expired key of its range once", async () => {
   const { store } = emptyStore();
   applyEntry(store, LASTING);
   const ranges = [ALL, ...[...PREFIXES, "few/"].map(prefixRange)];
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(request), timeMs, (requests, untilMs) => {
       applyEntry(store, requests);
       for (const range of ranges) {

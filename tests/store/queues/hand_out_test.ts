@@ -1,5 +1,5 @@
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import type { QueueSettings } from "../../../proto/generated/kvstore.ts";
 import { noteCompletion, planHandOut } from "../../../store/queues/hand_out.ts";
@@ -154,13 +154,13 @@ Deno.test("hand_out: a paused queue hands out nothing until it is resumed", () =
   assertEquals(dispatcher.handOut(), heads);
 });
 
-Deno.test("hand_out: a rate limit is never exceeded, and is nearly reached", () => {
+Deno.test("hand_out: a rate limit is never exceeded, and is nearly reached", async () => {
   const limit = fc.record({
     count: fc.integer({ min: 1, max: 20 }),
     perMs: fc.integer({ min: 10, max: 5000 }),
   });
   const steps = fc.array(fc.tuple(fc.nat(100), fc.nat(5)), { minLength: 40 });
-  fc.assert(
+  await fc.assert(
     fc.property(limit, steps, ({ count, perMs }, steps) => {
       const dispatcher = new Dispatcher(2, 100);
       dispatcher.limitRate(count, perMs);
@@ -324,7 +324,7 @@ Deno.test("hand_out: an isolated suspect isn't prefetched", () => {
   assertEquals(dispatcher.handOut(), suspects);
 });
 
-Deno.test("hand_out: a replica that restarts before each entry makes the same choices", () => {
+Deno.test("hand_out: a replica that restarts before each entry makes the same choices", async () => {
   const step = fc.record({
     elapsedMs: fc.constantFrom(0, 20, 70, 1500),
     messages: fc.array(
@@ -338,7 +338,7 @@ Deno.test("hand_out: a replica that restarts before each entry makes the same ch
     concurrency: fc.option(fc.nat(3), { freq: 2 }),
     rate: fc.option(fc.integer({ min: 1, max: 9 }), { freq: 2 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 40 }), (steps) => {
       const [steady, restarting] = [
         new Dispatcher(4, 2, 1),

@@ -1,5 +1,5 @@
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import type { MessageHead } from "../../../proto/generated/entry.ts";
 import type { Head, MessageState } from "../../../store/queues/head.ts";
@@ -119,7 +119,7 @@ function checkAnswers({ index, rows }: IndexedQueues): void {
   assertEquals(index.heads.nextDueMs, Math.min(...timersMs));
 }
 
-Deno.test("message_index: answers like a search through its rows, also after a reload", () => {
+Deno.test("message_index: answers like a search through its rows, also after a reload", async () => {
   const step = fc.record({
     action: fc.constantFrom("add", "add", "add", "update", "update", "remove"),
     choice: fc.nat(),
@@ -142,7 +142,7 @@ Deno.test("message_index: answers like a search through its rows, also after a r
       isRerun: fc.boolean(),
     }, { noNullPrototype: true }),
   });
-  fc.assert(
+  await fc.assert(
     // There are enough messages to split and merge the nodes of the trees.
     fc.property(fc.array(step, { minLength: 400, maxLength: 400 }), (steps) => {
       const queues = new IndexedQueues();

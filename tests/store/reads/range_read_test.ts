@@ -1,5 +1,5 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { ANONYMOUS } from "../../../store/users/caller.ts";
 import type { Request } from "../../../store/command.ts";
@@ -123,7 +123,7 @@ const OPTIONS = fc.record({
   createRevisionMax: fc.constantFrom(0, 30),
 });
 
-Deno.test("store/range_read: neither the number of steps nor the memory for a sort changes the result", () => {
+Deno.test("store/range_read: neither the number of steps nor the memory for a sort changes the result", async () => {
   const { store } = emptyStore();
   for (let at = 0; at < 200; at++) {
     apply(store, put(`k${at * 37 % 60}`, at * 11 % 7));
@@ -141,7 +141,7 @@ Deno.test("store/range_read: neither the number of steps nor the memory for a so
       assertEquals(read(store, query, keysPerStep), expected);
     },
   );
-  fc.assert(property, runs(200));
+  await fc.assert(property, runs(200));
 });
 
 Deno.test("store/range_read: the sorted ranges of a request keep a bounded number of keys", () => {
@@ -189,7 +189,7 @@ Deno.test("store/range_read: a sort takes a pass for about every 200,000 keys th
   assertEquals([passesFor(5), passesFor(0)], [1, 10 + 2]);
 });
 
-Deno.test("store/range_read: deferred reads see the state in the middle of their transaction", () => {
+Deno.test("store/range_read: deferred reads see the state in the middle of their transaction", async () => {
   const operations: Operation[] = [
     put("k101", 1),
     put("new"),
@@ -225,5 +225,5 @@ Deno.test("store/range_read: deferred reads see the state in the middle of their
     assert(now.type === "transact" && later.type === "transact");
     assertEquals<unknown>(later.results.map(complete), now.results);
   });
-  fc.assert(property, runs(40));
+  await fc.assert(property, runs(40));
 });

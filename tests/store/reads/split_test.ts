@@ -1,7 +1,7 @@
 /** What reads and watches show of a shard that has split, against a model of its own keys. */
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { Budget } from "../../../base/resources/budget.ts";
 import { DkvError } from "../../../base/errors.ts";
@@ -220,7 +220,7 @@ const keyLists = fc.array(fc.constantFrom(...KEYS), {
   maxLength: 20,
 });
 
-Deno.test("split: both shards show only their own keys, at all revisions", () => {
+Deno.test("split: both shards show only their own keys, at all revisions", async () => {
   const check = (before: Key[], after: Key[], isChild: boolean) => {
     const shard = new TestShard();
     const owns = (key: Key) => isInParent(key) !== isChild;
@@ -251,7 +251,7 @@ Deno.test("split: both shards show only their own keys, at all revisions", () =>
     checkView(shard.view(STALE, splitRevision), shard.keysAt(splitRevision));
     assertWrongShard(() => shard.view(STALE, 0));
   };
-  fc.assert(fc.property(keyLists, keyLists, fc.boolean(), check), {
+  await fc.assert(fc.property(keyLists, keyLists, fc.boolean(), check), {
     numRuns: 15,
   });
 });

@@ -1,5 +1,5 @@
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { allSteps } from "../../../base/resources/scheduler.ts";
 import type { Store } from "../../../store.ts";
 import { scanTenants } from "../../../store/reads/tenant_scan.ts";
@@ -33,14 +33,14 @@ function scanAll(store: Store, request: { prefix?: string; limit: number }) {
   return { keys, visited: view.visited };
 }
 
-Deno.test("tenant scan: finds what a filter of all keys finds", () => {
+Deno.test("tenant scan: finds what a filter of all keys finds", async () => {
   const key = fc.string({
     unit: fc.constantFrom("a", "b", "/", ".", "0"),
     minLength: 1,
     maxLength: 4,
   });
   const keys = fc.uniqueArray(key, { maxLength: 300, size: "max" });
-  fc.assert(
+  await fc.assert(
     fc.property(
       keys,
       keys,

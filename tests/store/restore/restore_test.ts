@@ -8,7 +8,7 @@ import {
   assertNotEquals,
   assertThrows,
 } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { RowRemoval } from "../../../cluster/group/compaction.ts";
@@ -395,7 +395,7 @@ const anyStep: fc.Arbitrary<RestoreStep> = fc.oneof(
   fc.constant({ type: "cancel" } as const),
 );
 
-Deno.test("restore: invalid steps neither stop a replica nor make replicas differ", () => {
+Deno.test("restore: invalid steps neither stop a replica nor make replicas differ", async () => {
   const property = fc.property(
     fc.array(anyStep, { minLength: 10, maxLength: 30 }),
     (steps) => {
@@ -429,7 +429,7 @@ Deno.test("restore: invalid steps neither stop a replica nor make replicas diffe
       }
     },
   );
-  fc.assert(property, runs(60));
+  await fc.assert(property, runs(60));
 });
 
 Deno.test("restore: refuses a message that the queues couldn't handle, and loads the others", () => {

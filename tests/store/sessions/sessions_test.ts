@@ -4,7 +4,7 @@
  */
 
 import { assertEquals, assertLess, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { Buffer } from "node:buffer";
 import { DkvError } from "../../../base/errors.ts";
@@ -112,7 +112,7 @@ Deno.test("sessions: a full disk admits some new clients, however many there wer
   assertEquals(outcomes(), ["OVERLOADED", "OVERLOADED"]);
 });
 
-Deno.test("sessions: replicas agree, whatever they have cached or committed", () => {
+Deno.test("sessions: replicas agree, whatever they have cached or committed", async () => {
   const client = fc.constantFrom(..."abcdefgh");
   const sequence = fc.integer({ min: 1, max: 6 });
   const entry = fc.record({
@@ -130,7 +130,7 @@ Deno.test("sessions: replicas agree, whatever they have cached or committed", ()
     sessionIdleMsMin: 1000,
     sessionTtlMs: 4000,
   };
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(entry, { minLength: 30 }), (entries) => {
       using running = new Replica(limits);
       using small = new Replica({ ...limits, sessionCacheBytes: 2500 });

@@ -1,5 +1,5 @@
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { isWithin } from "../../../store/range.ts";
 import { findDuplicateWrite } from "../../../store/transactions/duplicate_writes.ts";
 import { type Footprint, someOf } from "../../../store/users/footprint.ts";
@@ -39,8 +39,8 @@ function isWrittenTwice(footprint: Footprint, key: string): boolean {
     parts.some((part) => isWrittenTwice(part, key));
 }
 
-Deno.test("duplicate writes: the search agrees with a look at each key", () => {
-  fc.assert(
+Deno.test("duplicate writes: the search agrees with a look at each key", async () => {
+  await fc.assert(
     fc.property(footprints(3), (footprint) => {
       const expected = KEYS.filter((key) => isWrittenTwice(footprint, key));
       const found = findDuplicateWrite(footprint);

@@ -5,7 +5,7 @@
 
 import { assert, assertEquals, assertLessOrEqual } from "@std/assert";
 import { serialize } from "node:v8";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS, MIB } from "../../../base/limits.ts";
@@ -698,7 +698,7 @@ function footprintOf(request: Request): Footprint | null {
 
 // ---------------------------------------------------------------- tests
 
-Deno.test("footprints: every request writes within its footprint, also without room", () => {
+Deno.test("footprints: every request writes within its footprint, also without room", async () => {
   const step = record({
     request,
     waitMs: constantFrom(0, 0, 10, 200),
@@ -723,7 +723,7 @@ Deno.test("footprints: every request writes within its footprint, also without r
     }
     for (const kind of weighed.kinds) kinds.add(kind);
   });
-  fc.assert(property, runs(200));
+  await fc.assert(property, runs(200));
   const missed = Object.values(KIND).filter((kind) => !kinds.has(kind));
   assertEquals(missed, [], "The requests must write every kind of key");
 });
@@ -744,7 +744,7 @@ Deno.test("footprints: a modify that keeps a large value counts that value", () 
   }
 });
 
-Deno.test("footprints: records, builds and drops write within their footprints, and a delete of all within the reserve", () => {
+Deno.test("footprints: records, builds and drops write within their footprints, and a delete of all within the reserve", async () => {
   const { createIndexes, dropIndex, advanceIndexes, deleteMatches } = COMMANDS;
   const { modify, rename } = OPERATIONS;
   const putRecord = fc.tuple(key, constantFrom(...RECORDS))
@@ -788,7 +788,7 @@ Deno.test("footprints: records, builds and drops write within their footprints, 
     const { outcomes } = weighed.apply([all], true);
     assertEquals(outcomes, ["ok"]);
   });
-  fc.assert(property, runs(60));
+  await fc.assert(property, runs(60));
 });
 
 /** True for a transaction whose repetition may have other work to do, such as another branch. */
@@ -832,7 +832,7 @@ Deno.test("footprints: without room, unconfirmed results take little space, and 
   assertEquals(new Set(send("e", false)), new Set(["ok"]));
 });
 
-Deno.test("footprints: a restore writes what its steps carry, and a full disk can still cancel it", () => {
+Deno.test("footprints: a restore writes what its steps carry, and a full disk can still cancel it", async () => {
   const version = record({ key, value });
   const blocks = fc.array(fc.array(version, { minLength: 1, maxLength: 3 }));
   const property = fc.property(blocks, fc.boolean(), (blocks, isCancelled) => {
@@ -878,7 +878,7 @@ Deno.test("footprints: a restore writes what its steps carry, and a full disk ca
     const keys = new Set(blocks.flat().map(({ key }) => key));
     assertEquals(weighed.store.usage.metrics.keys, isCancelled ? 0 : keys.size);
   });
-  fc.assert(property, runs(30));
+  await fc.assert(property, runs(30));
 });
 
 Deno.test("footprints: a job keeps its whole error, but without room only the beginning", () => {

@@ -1,6 +1,6 @@
 import type { StoreLimits } from "../../../store.ts";
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import type { Permission, UserChange } from "../../../proto/generated/entry.ts";
 import { Digest } from "../../../store/verification/digest.ts";
@@ -276,9 +276,9 @@ Deno.test("users: errors and changes without effect don't change the digest", ()
   assertNotEquals(fixture.digest.seal(), hash);
 });
 
-Deno.test("users: loading users from disk changes neither state nor digest", () => {
+Deno.test("users: loading users from disk changes neither state nor digest", async () => {
   const names = fc.constantFrom("", "a", "b", "root", "\xff");
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(userChanges(names), { maxLength: 60 }), (changes) => {
       const [steady, restless] = [new Fixture(), new Fixture()];
       for (const [at, change] of changes.entries()) {

@@ -5,7 +5,7 @@ import {
   TRUSTED,
 } from "../../../store/users/caller.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import "../../harness/seed.ts";
 import type { Request } from "../../../store/command.ts";
 import { DkvError } from "../../../base/errors.ts";
@@ -531,7 +531,7 @@ function expected(model: Model, { options, watch }: Consumer): ModelEvent[] {
   );
 }
 
-Deno.test("watch: slow consumers get exactly the changes from their first revision, or are rightly canceled", () => {
+Deno.test("watch: slow consumers get exactly the changes from their first revision, or are rightly canceled", async () => {
   const property = fc.property(fc.array(step, { maxLength: 50 }), (steps) => {
     const test = new TestStore(150);
     const consumers: Consumer[] = [];
@@ -575,7 +575,7 @@ Deno.test("watch: slow consumers get exactly the changes from their first revisi
       }
     }
   });
-  fc.assert(property, runs(250));
+  await fc.assert(property, runs(250));
 });
 
 Deno.test("watch: the progress of quiet watchers is reported before their revision is compacted", () => {
