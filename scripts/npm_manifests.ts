@@ -33,8 +33,8 @@ export const CLIENT = `client-${RELEASE}`;
 /** The folder of `dkv`'s files inside the client's folder. */
 export const NESTED = "dkv";
 
-/** The first version with `Symbol.asyncDispose`. */
-const NODE_VERSION_MIN = "20.5.0";
+/** Change it together with docs/runtimes.md, `pack/bundle.ts`, `.ci/programs` and the workflows. */
+const NODE_VERSION_MIN = "26";
 /** The version that runs `dkv`. Change it together with README.md, `.ci/run` and the workflows. */
 const DENO_VERSION = "2.9.3";
 /** What the server imports; `imports.json` pins the versions. */

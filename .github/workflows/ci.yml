@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 60
     # .ci/programs fetches packages of Debian 12. Tests leave orphans, and mount small disks.
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v5

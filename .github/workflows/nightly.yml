@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 90
     # As in ci.yml.
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v5

@@ -22,7 +22,7 @@ jobs:
     timeout-minutes: 90
     # As in ci.yml. Losses of power also need the loop devices that the kernel adds to /dev.
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --init --privileged -v /dev:/dev
     steps:
       - uses: actions/checkout@v5

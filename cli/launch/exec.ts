@@ -1,6 +1,6 @@
 /**
  * Lets a launcher replace itself with a program, instead of keeping its memory only to wait.
- * Neither Deno nor Node 20 has execve(2), so the script `exec.sh` does that for them:
+ * Deno has no execve(2), so the script `exec.sh` does that for it:
  *
  * ```text
  *   process 1   sh exec.sh ──┬──────────────▲── exec ──▶ the program

@@ -8,7 +8,7 @@
  *                             └── signals ─────────▲
  * ```
  *
- * So the code of {@linkcode QUICK_COMMANDS} must run on Node 20, with the few parts of `Deno` in
+ * So the code of {@linkcode QUICK_COMMANDS} must run on Node, with the few parts of `Deno` in
  * `deno_on_node.ts`.
  *
  * @module
@@ -59,7 +59,7 @@ function parentOfShell(pid: number): string | null {
 }
 
 /**
- * Calls `stop` when the npx that has started this process has exited. npm 10 runs commands in a
+ * Calls `stop` when the npx that has started this process has exited. npm 11 runs commands in a
  * shell. That shell may end without forwarding a signal, or outlive npx.
  */
 function stopWithNpx(stop: () => void): void {
@@ -139,8 +139,6 @@ async function runOnDeno(args: readonly string[]): Promise<void> {
   }
   const launcher = LAUNCHERS.get(args[0] ?? "");
   const deno = findDeno(PACKAGE_ROOT);
-  // The first lines of the bundle hide NODE_EXTRA_CA_CERTS from Node: see `bundle.ts`.
-  const { DKV_HIDDEN_CA_CERTS: caCerts, ...env } = process.env;
   const command = [
     ...args[0] === "node" ? ["/bin/sh", `${PACKAGE_ROOT}bin/exec.sh`] : [],
     deno,
@@ -148,7 +146,7 @@ async function runOnDeno(args: readonly string[]): Promise<void> {
     `${PACKAGE_ROOT}lib/${launcher ? "launcher_main" : "main"}.js`,
     ...args,
   ];
-  if (env[EXEC_VARIABLE]) {
+  if (process.env[EXEC_VARIABLE]) {
     process.stdout.write(execScript(command, NODE_VARIABLES));
     process.exitCode = EXEC_CODE;
     return;
@@ -157,8 +155,7 @@ async function runOnDeno(args: readonly string[]): Promise<void> {
   const child = spawn(command[0]!, command.slice(1), {
     stdio: "inherit",
     env: {
-      ...env,
-      ...caCerts && { NODE_EXTRA_CA_CERTS: caCerts },
+      ...process.env,
       ...NODE_VARIABLES,
       [PARENT_VARIABLE]: `${process.pid}`,
     },

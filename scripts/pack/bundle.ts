@@ -14,7 +14,6 @@ import { CLIENT_ENTRIES, CLIENT_SUBPATHS, webName } from "../client_entries.ts";
 import config from "./deno.json" with { type: "json" };
 import { BARE_IMPORTS } from "./bare_imports.ts";
 import { Declarations } from "./declarations.ts";
-import { FALLBACKS } from "./fallback_options.ts";
 import { webBundle } from "./web_bundle.ts";
 
 const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
@@ -27,7 +26,9 @@ const SHARED = {
   "errors": "base/errors.ts",
   "users": CLIENT_ENTRIES.users,
 } as const;
-const NODE_TARGET = "node20.5";
+const NODE_TARGET = "node26";
+/** The oldest Deno that may import the client. Unlike Node, it can't parse `using`. */
+const CLIENT_DENO_TARGET = "deno2.2";
 const DENO_TARGET = "es2024";
 
 /** What programs on Deno import from `dkv`. */
@@ -64,9 +65,8 @@ const OPTIONS = {
 /** For programs on Node and Bun. */
 const LIBRARY_OPTIONS = {
   ...OPTIONS,
-  target: NODE_TARGET,
-  define: FALLBACKS.define,
-  inject: [...FALLBACKS.inject, "scripts/pack/node_globals.ts"],
+  target: [NODE_TARGET, CLIENT_DENO_TARGET],
+  inject: ["scripts/pack/node_globals.ts"],
 } as const satisfies esbuild.BuildOptions;
 
 /**
@@ -174,17 +174,15 @@ const PACKAGE_ROOT = pathOfUrl(new URL(".", import.meta.url));`,
 }
 
 /**
- * `bin/dkv.js`, a script for both sh and Node. If NODE_EXTRA_CA_CERTS is set, Node 20 parses all
- * root certificates at its start, which takes longer than `dkv get`. `bin.ts` passes the variable
- * on to Deno. Only the version of Node that has packed the command uses the bytecode; other
- * versions compile the source.
+ * `bin/dkv.js`, a script for both sh and Node. Only the version of Node that has packed the command
+ * uses the bytecode; other versions compile the source.
  *
  * `dkv node` and `dkv cluster` run for long, so Node only prints how to start Deno, and the shell
  * becomes Deno: see `cli/launch/exec.ts`. Under npx, Node stays, to notice when npx has exited.
  */
 const BIN_START = `#!/usr/bin/env sh
-":" //; [ "$npm_lifecycle_event" = npx ] || case "$1" in node | cluster) dkv_script=$(${EXEC_VARIABLE}=1 NODE_EXTRA_CA_CERTS= node "$0" "$@"); code=$?; [ $code = ${EXEC_CODE} ] && eval "$dkv_script"; exit $code ;; esac
-":" //; export DKV_HIDDEN_CA_CERTS="$NODE_EXTRA_CA_CERTS"; unset NODE_EXTRA_CA_CERTS; exec node "$0" "$@"
+":" //; [ "$npm_lifecycle_event" = npx ] || case "$1" in node | cluster) dkv_script=$(${EXEC_VARIABLE}=1 node "$0" "$@"); code=$?; [ $code = ${EXEC_CODE} ] && eval "$dkv_script"; exit $code ;; esac
+":" //; exec node "$0" "$@"
 const { readFileSync } = require("node:fs");
 const { Script } = require("node:vm");
 const filename = __dirname + "/command.js";
@@ -207,7 +205,8 @@ fs.writeFileSync(path + ".cache", script.createCachedData());`;
 async function bundleBin(dir: string): Promise<void> {
   const outfile = `${dir}/bin/command.js`;
   await esbuild.build({
-    ...LIBRARY_OPTIONS,
+    ...OPTIONS,
+    target: NODE_TARGET,
     entryPoints: ["scripts/pack/bin.ts"],
     outfile,
     format: "cjs",
@@ -215,12 +214,8 @@ async function bundleBin(dir: string): Promise<void> {
     banner: { js: '(function (require, PACKAGE_ROOT) { "use strict";' },
     footer: { js: "})" },
     alias: LINKS,
-    define: {
-      ...LIBRARY_OPTIONS.define,
-      "Deno": "denoOnNode",
-      "import.meta.url": '"dkv.js"',
-    },
-    inject: [...LIBRARY_OPTIONS.inject, "scripts/pack/deno_on_node.ts"],
+    define: { "Deno": "denoOnNode", "import.meta.url": '"dkv.js"' },
+    inject: ["scripts/pack/deno_on_node.ts"],
     minifyWhitespace: true,
     minifySyntax: true,
   });

@@ -1,12 +1,12 @@
 /**
- * Replacements for the parts of JavaScript that the client uses and that some supported runtimes
- * lack. The bundler puts them in place of the originals (`fallback_options.ts`), so no global
- * changes.
+ * Replacements for the parts of JavaScript that the client uses and that some browsers and edge
+ * runtimes lack. The web build has them in place of the originals (`fallback_options.ts`), so no
+ * global changes.
  *
  * @module
  */
 
-/** `Promise.withResolvers`, which Node 20 and Safari 16 lack. */
+/** `Promise.withResolvers`, which Safari 16 lacks. */
 export function withResolvers<T>(): PromiseWithResolvers<T> {
   let resolve!: PromiseWithResolvers<T>["resolve"];
   let reject!: PromiseWithResolvers<T>["reject"];
@@ -18,7 +18,7 @@ export function withResolvers<T>(): PromiseWithResolvers<T> {
 }
 
 /**
- * A symbol that `using` looks for. Where the runtime lacks it, as Safari and jsdom do, this is the
+ * A symbol that `using` looks for. Where the runtime lacks it, as Safari does, this is the
  * symbol that esbuild and Babel look for when they translate `using`. Otherwise, the methods that
  * dispose would all have the name "undefined".
  */

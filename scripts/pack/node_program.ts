@@ -1,21 +1,19 @@
 /**
- * Prints a program of this checkout as one module for Node, with the same replacements as the npm
- * package has. `deno task bench overload --node` runs it. Its argument is the path of the program.
+ * Prints a program of this checkout as one module for Node, which `deno task bench overload --node`
+ * runs. Its argument is the path of the program.
  *
  * @module
  */
 
 import * as esbuild from "esbuild";
 import { BARE_IMPORTS } from "./bare_imports.ts";
-import { FALLBACKS } from "./fallback_options.ts";
 
 const { outputFiles } = await esbuild.build({
-  ...FALLBACKS,
   entryPoints: Deno.args,
   bundle: true,
   format: "esm",
   platform: "node",
-  target: "node20",
+  target: "node26",
   packages: "external",
   plugins: [BARE_IMPORTS],
   write: false,

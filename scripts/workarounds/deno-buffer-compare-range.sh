@@ -9,7 +9,7 @@ set -eu
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
-npm install --silent --prefix . deno@2.9.3 node@22.14.0
+npm install --silent --prefix . deno@2.9.3
 cat >compare.mjs <<'JS'
 import { Buffer } from "node:buffer";
 function compare(...offsets) {
@@ -21,6 +21,6 @@ function compare(...offsets) {
 }
 console.log(`${compare(3, 6, 0, 3)} ${compare(3, 6)}`);
 JS
-seen="node $(node_modules/node/bin/node compare.mjs), deno $(node_modules/.bin/deno run compare.mjs)"
+seen="node $(node compare.mjs), deno $(node_modules/.bin/deno run compare.mjs)"
 echo "$seen"
 [ "$seen" = "node 0 0, deno ERR_OUT_OF_RANGE 0" ]

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Deno 2.9.3: process.constrainedMemory() misses the limit of a container with cgroup v1. Docker mounts only
-# the container's own cgroup there, while /proc/self/cgroup has its path on the host. Node 22 then reads the
+# the container's own cgroup there, while /proc/self/cgroup has its path on the host. Node 26 then reads the
 # limit at the root of the mount; Deno returns 0. So base/resources/memory.ts reads that file itself.
 # The files here are stand-ins in a private mount namespace, which needs root.
 #
@@ -9,7 +9,7 @@ set -eu
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
-npm install --silent --prefix . deno@2.9.3 node@22.14.0
+npm install --silent --prefix . deno@2.9.3
 echo 4:memory:/docker/0123abcd >cgroup
 echo 'import process from "node:process"; console.log(String(process.constrainedMemory()));' >limit.mjs
 cat >container.sh <<'SH'
@@ -21,6 +21,6 @@ exec "$@"
 SH
 inside() { unshare --mount --propagation private sh -e container.sh "$@"; }
 node_modules/.bin/deno --version >/dev/null # The wrapper fetches the program.
-seen="node $(inside node_modules/node/bin/node limit.mjs) deno $(inside node_modules/deno/deno run limit.mjs)"
+seen="node $(inside node limit.mjs) deno $(inside node_modules/deno/deno run limit.mjs)"
 echo "$seen"
 [ "$seen" = "node 536870912 deno 0" ]

@@ -48,13 +48,9 @@ export async function createCheckout(project: string): Promise<void> {
 export async function cloneWithShop(project: string): Promise<string> {
   const tutorial = Deno.readTextFileSync(`${ROOT}docs/tutorial.md`);
   const [untilWorker = ""] = tutorial.split("## Wait for a change");
-  // Node 20 can't run TypeScript.
-  const shop = blocksOf(untilWorker, "ts").join("\n").replace(
-    /: (string|number)\b/g,
-    "",
-  );
+  const shop = blocksOf(untilWorker, "ts").join("\n");
   Deno.writeTextFileSync(
-    `${project}/shop.js`,
+    `${project}/shop.mts`,
     `${shop}export { buy, kv, listener, purchases };\n`,
   );
   for (const name of ["server.js", "shop.test.js"]) {

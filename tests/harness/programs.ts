@@ -28,8 +28,7 @@ export type Program =
   | "mongod"
   | "nghttp"
   | "nginx"
-  /** A version of Node that is new enough for Vitest 5. */
-  | "node-newest"
+  | "node"
   /** The oldest version of Node that the packages support. */
   | "node-oldest"
   | "openssl"

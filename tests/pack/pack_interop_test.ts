@@ -136,7 +136,7 @@ function checkClient(project: PackedProject): void {
   assertEquals(imported.filter((name) => !/^(node:|\.\/)/.test(name)), [
     "@opentelemetry/api",
   ]);
-  assertEquals(program.match(/\bDeno\.|\bPromise\.withResolvers\b/g), null);
+  assertEquals(program.match(/\bDeno\./g), null);
   const declarations = new Set(["client.d.ts"]);
   for (const name of declarations) {
     for (const [, shared] of read(name).matchAll(/'\.\/(.*)\.js';$/gm)) {

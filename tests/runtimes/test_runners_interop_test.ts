@@ -9,8 +9,8 @@ const JEST =
   "node_modules/jest/bin/jest.js jest.test --testTimeout=60000 --cacheDirectory=jest-cache";
 const VITEST =
   "node_modules/vitest/vitest.mjs run vitest.spec --testTimeout=60000";
-/** Vitest 5 needs a newer Node than the other tests. The limit fails a process that never exits. */
-const NODE = "timeout 180 node-newest";
+/** The limit fails a process that never exits. */
+const NODE = "timeout 180 node";
 
 /** `tests/projects/test_runners/package.json` pins the versions. */
 const COMMANDS = {
@@ -24,7 +24,7 @@ const COMMANDS = {
 } as const;
 
 programTest(
-  ["bash", "node-newest"],
+  ["bash", "node"],
   "test runners: foreign dates are dates, and fake timers don't affect the client",
   async (t) => {
     await using dir = await tempDir();

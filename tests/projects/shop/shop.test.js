@@ -7,7 +7,7 @@ import { startNode } from "dkv";
 test("the worker confirms a purchase that the web server has taken", async () => {
   const node = await startNode();
   process.env.DKV_ENDPOINTS = node.address;
-  const { kv, listener, purchases } = await import("./shop.js");
+  const { kv, listener, purchases } = await import("./shop.mts");
   const { server } = await import("./server.js");
   try {
     await once(server.listen(0, "127.0.0.1"), "listening");
