@@ -4,12 +4,7 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
-
-/**
- * Returns random bytes as hexadecimal digits, two for each byte. It uses `Buffer` instead of
- * `toHex`, because the command in the npm package must run on Node 20.
- */
+/** Returns random bytes as hexadecimal digits, two for each byte. */
 export function randomHex(bytes: number): string {
-  return crypto.getRandomValues(Buffer.alloc(bytes)).toString("hex");
+  return crypto.getRandomValues(new Uint8Array(bytes)).toHex();
 }

@@ -261,8 +261,7 @@ export class StopSignals implements Disposable {
   /** The first signal that was received; null if there was none. */
   received: Deno.Signal | null = null;
   readonly #controller = new AbortController();
-  /** Not a `DisposableStack`, which Node 20 lacks: see `scripts/pack/bin.ts`. */
-  readonly #listeners = new Map<Deno.Signal, () => void>();
+  readonly #listeners = new DisposableStack();
   #callback: (signal: Deno.Signal) => void = () => {};
 
   constructor() {
@@ -274,7 +273,7 @@ export class StopSignals implements Disposable {
         this.#callback(signal);
       };
       Deno.addSignalListener(signal, listener);
-      this.#listeners.set(signal, listener);
+      this.#listeners.defer(() => Deno.removeSignalListener(signal, listener));
     }
   }
 
@@ -300,10 +299,7 @@ export class StopSignals implements Disposable {
 
   [Symbol.dispose](): void {
     StopSignals.active--;
-    for (const [signal, listener] of this.#listeners) {
-      Deno.removeSignalListener(signal, listener);
-    }
-    this.#listeners.clear();
+    this.#listeners.dispose();
   }
 }
 

@@ -275,9 +275,6 @@ export class KeyValue extends KeyReader {
    * collection of which it queries thousands of records, a transaction that writes waits until they
    * are deleted. It throws OVERLOADED if that outlasts its timeout.
    *
-   * On Node 20 and 22, all promises of a program are slower while the function runs, and while the
-   * function of an `update` runs again.
-   *
    * @throws {OutcomeUnknownError} if the writes may or may not have been applied. After any other
    *   error, they were not.
    * @throws {DkvError} TOO_MANY_OPERATIONS above 10,000 writes, or if it writes after more than

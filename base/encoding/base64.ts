@@ -1,5 +1,5 @@
 /**
- * Bytes in base64, for which Node 20 and browsers share no call.
+ * Bytes in base64, because the oldest supported browsers lack `Uint8Array.toBase64`.
  *
  * @module
  */

@@ -1,5 +1,5 @@
 /**
- * Bytes in hexadecimal, for which Node 20 and browsers share no call.
+ * Bytes in hexadecimal, because the oldest supported browsers lack `Uint8Array.toHex`.
  *
  * @module
  */

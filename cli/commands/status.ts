@@ -80,7 +80,7 @@ const STATUS_FLAGS = {
 
 /**
  * Prints a table of all members, including the members that `--endpoints` leaves out. It must also
- * work on Node 20, where the npm package runs it: see `scripts/pack/bin.ts`.
+ * work on Node, where the npm package runs it: see `scripts/pack/bin.ts`.
  */
 export const status = command({
   about: "print the state of every node",

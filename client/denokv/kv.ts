@@ -92,9 +92,7 @@ const CLOSE_GRACE_MS = 100;
  * Opens a Deno KV database. It takes what `connect` takes: addresses or a URL, or neither.
  *
  * A `DOMException` and a secret `CryptoKey` are stored as Deno stores them. A `Blob`, a
- * `KeyObject`, and a public or private `CryptoKey` can be neither written nor read. On Node 20, no
- * `CryptoKey` can be read, and an `Error` with a `cause` is refused, because newer runtimes
- * couldn't read it.
+ * `KeyObject`, and a public or private `CryptoKey` can be neither written nor read.
  *
  * @throws {DkvError} the errors of `connect`; DATABASE_INVALID if the database has shards.
  * @throws {TypeError} on Bun without a `serializer`; for `lazy` without a `name`; for `shards`.

@@ -21,7 +21,7 @@ export interface KvSerializer {
 
 const VERSION_TAG = 0xff;
 /**
- * Deno KV writes version 16 of V8's format, which Node 20 to 26 refuse. It differs from version 15
+ * Deno KV writes version 16 of V8's format, which Node 26 refuses. It differs from version 15
  * only for buffers of 4 GiB or more, so a value can be relabelled as version 15 before it is read.
  */
 const DENO_VERSION = 16;
@@ -38,10 +38,8 @@ export function defaultSerializer(): KvSerializer {
         "Deno and Node can't read what Bun's node:v8 writes",
     );
   }
-  const misplacesCause = writesCauseFirst();
   return {
-    serialize: (value) =>
-      withHostTags(serialize(storable(value, { misplacesCause }))),
+    serialize: (value) => withHostTags(serialize(storable(value))),
     deserialize(bytes) {
       const deserializer = new Deserializer(bytes);
       deserializer.readHeader();
@@ -82,15 +80,12 @@ function serialize(value: unknown): Buffer {
 }
 
 /** Copies a value, and replaces the parts that V8 alone wouldn't store as Deno KV does. */
-function storable(
-  root: unknown,
-  { misplacesCause }: { misplacesCause: boolean },
-): unknown {
+function storable(root: unknown): unknown {
   const copies = new Map<object, unknown>();
   const copyOf = (value: unknown): unknown => {
     if (typeof value !== "object" || value === null) return value;
     if (copies.has(value)) return copies.get(value);
-    const copy = shellOf(value, { misplacesCause });
+    const copy = shellOf(value);
     copies.set(value, copy ?? replacementOf(value));
     if (types.isMap(value) && copy instanceof Map) {
       value.forEach((element, key) => copy.set(copyOf(key), copyOf(element)));
@@ -112,10 +107,7 @@ function storable(
  * A new container of the same kind as `value`, which the caller fills with copies of the contents.
  * Null if `value` isn't a map, set, array, plain object or error with a cause.
  */
-function shellOf(
-  value: object,
-  { misplacesCause }: { misplacesCause: boolean },
-): object | null {
+function shellOf(value: object): object | null {
   if (types.isProxy(value)) return null;
   if (types.isMap(value)) return new Map();
   if (types.isSet(value)) return new Set();
@@ -123,12 +115,6 @@ function shellOf(
   if (kindOf(value) === "Object") return Object.create(null);
   if (!types.isNativeError(value) || !Object.hasOwn(value, "cause")) {
     return null;
-  }
-  if (misplacesCause) {
-    throw new TypeError(
-      `Node ${process.versions.node} stores an Error with a cause so that Deno and newer versions of ` +
-        "Node can't read it. Remove the cause, or use a newer version",
-    );
   }
   const { name, message, stack } = value;
   return Object.assign(new Error(message, { cause: null }), { name, stack });
@@ -160,16 +146,4 @@ function replacementOf(value: object): object {
 
 function kindOf(value: object): string {
   return Object.prototype.toString.call(value).slice("[object ".length, -1);
-}
-
-/**
- * True if this runtime writes the cause of an error before its stack, as Node 20 does. Newer
- * versions of V8 refuse to read that.
- */
-function writesCauseFirst(): boolean {
-  const error = Object.assign(new Error("", { cause: "CAUSE" }), {
-    stack: "STACK",
-  });
-  const text = Buffer.from(serialize(error)).toString("latin1");
-  return text.indexOf("CAUSE") < text.indexOf("STACK");
 }

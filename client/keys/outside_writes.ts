@@ -7,9 +7,8 @@
  * (`transactions/running_functions.ts`): a program may count a failed login outside of its
  * transaction on purpose, so that the count stays when the function throws.
  *
- * The async context tells the function's calls from the other calls of its client. Node 20 slows
- * every promise of the program down while such a context is in use. So a function is only watched
- * from its second run on, and the context is switched off when no function is watched any more.
+ * The async context tells the function's calls from the other calls of its client. A function is only
+ * watched from its second run on, so that calls without a conflict pay nothing.
  *
  * @module
  */
@@ -117,7 +116,6 @@ export class OutsideWrites {
     if (this.#run === undefined) return;
     watched.delete(this.#run);
     this.#run = undefined;
-    if (watched.size === 0) context?.disable();
   }
 
   #error(name: string): DkvError {

@@ -2,9 +2,8 @@
  * Refuses a collection's write that a transaction's function makes without `.in(tx)`. Such a write
  * would be repeated in each run of the function, and would stay if the transaction fails.
  *
- * The async context tells the function's calls from the other calls of its client. Node 20 slows
- * every promise of the program down while such a context is in use, so the context is switched off
- * whenever no function runs. A runtime without an async context refuses nothing.
+ * The async context tells the function's calls from the other calls of its client. A runtime without
+ * an async context refuses nothing.
  *
  * @module
  */
@@ -44,7 +43,6 @@ export async function runFunction<Result>(
     return await context.run([...enclosingRuns(), run], body);
   } finally {
     running.delete(run);
-    if (running.size === 0) context.disable();
   }
 }
 

@@ -270,7 +270,7 @@ class FetchCall extends ClientCall {
   }
 }
 
-/** Joins the parts of a request. The `fetch` of Node 20.5 can't send a `Blob` of several parts. */
+/** Joins the parts of a request, without `Buffer`, which browsers lack. */
 function bodyOf(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
   const body = new Uint8Array(
     parts.reduce((sum, { length }) => sum + length, 0),

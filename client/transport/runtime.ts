@@ -30,8 +30,6 @@ type Pems = Partial<Record<"ca" | "cert" | "key", string | Uint8Array>>;
 export interface AsyncContext<Value> {
   run<Result>(value: Value, body: () => Result): Result;
   getStore(): Value | undefined;
-  /** Stops following calls until the next `run`. */
-  disable(): void;
 }
 
 /** Undefined in a runtime that has no async context. */
@@ -47,15 +45,8 @@ export function createAsyncContext<Value>(): AsyncContext<Value> | undefined {
 export function inPresentContext<Args extends unknown[], Result>(
   callback: (...args: Args) => Result,
 ): (...args: Args) => Result {
-  const present = newScope();
-  // Each call has a scope of its own. Before Node 24, `enterWith` changes the scope that it runs
-  // in, so one call would pass its values to all later calls.
-  return (...args) =>
-    present.runInAsyncScope(newScope).runInAsyncScope(callback, null, ...args);
-}
-
-function newScope(): AsyncResource {
-  return new AsyncResource("dkv", { requireManualDestroy: true });
+  const present = new AsyncResource("dkv", { requireManualDestroy: true });
+  return (...args) => present.runInAsyncScope(callback, null, ...args);
 }
 
 export function emitWarning(text: string): void {

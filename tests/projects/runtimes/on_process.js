@@ -1,7 +1,7 @@
 /** For Node, Bun and Deno: uses both builds of the client. The argument is a node's address. */
 
 import assert from "node:assert/strict";
-import { executionAsyncId } from "node:async_hooks";
+import { AsyncLocalStorage, executionAsyncId } from "node:async_hooks";
 import process from "node:process";
 import * as overSockets from "./entries.js";
 // The test writes this copy of `entries.js`, which names `@dkv/client/web`.
@@ -21,7 +21,23 @@ async function runsOfSelfConflict(kv) {
   return runs;
 }
 
-/** While Node 20 follows async contexts, it gives each promise an id, which slows the program. */
+/** The values that two jobs find in the async context, which each of them then changes. */
+async function contextsOfJobs(kv) {
+  const user = new AsyncLocalStorage(), queue = kv.queue("contexts");
+  const seen = [], done = Promise.withResolvers();
+  const listener = await user.run("ann", () =>
+    queue.listen(() => {
+      if (seen.push(user.getStore()) === 2) done.resolve();
+      user.enterWith("the previous job");
+    }));
+  await queue.enqueue("first");
+  await queue.enqueue("second");
+  await done.promise;
+  await listener.close();
+  return seen;
+}
+
+/** While async hooks are on, each promise gets an id, which slows the program. */
 async function tracksPromises() {
   await null;
   const id = executionAsyncId();
@@ -34,6 +50,9 @@ for (const dkv of [overSockets, overFetch]) {
   await useEveryFeature(kv, dkv);
   // The build for the web has no async context, and so can't stop the function.
   assert.equal(await runsOfSelfConflict(kv), dkv === overFetch ? RUNS_MAX : 3);
+  if (dkv === overSockets) {
+    assert.deepEqual(await contextsOfJobs(kv), ["ann", "ann"]);
+  }
   assert.equal(await tracksPromises(), false);
   await kv.close();
 }
