@@ -187,6 +187,12 @@ export class CertificateFolder {
     if (!/^[\w.@-]+$/.test(name) || name === CA || name.startsWith(".")) {
       throw new UsageError(`${name} cannot be the name of a folder`);
     }
+    for (const host of owner.type === "node" ? owner.hosts : []) {
+      if (/^\p{ASCII}*$/u.test(host)) continue;
+      throw new UsageError(
+        `The host ${host} of ${name} isn't ASCII, which a certificate requires. Write it in Punycode (xn--…)`,
+      );
+    }
     const authority = {
       certificate: this.#authorities()[0] ?? "",
       key: this.#read(CA_KEY),

@@ -76,8 +76,10 @@ export async function createCertificate(
   // Copy the identifier of the CA's key from its certificate. Computing it could give another
   // value, because CAs derive it from their key in different ways.
   const keyId = subjectKeyIdOf(new Uint8Array(issuer.rawData));
+  const name = owner.type === "node" ? owner.id : owner.name;
   const certificate = await x509.X509CertificateGenerator.create({
-    subject: [{ CN: [owner.type === "node" ? owner.id : owner.name] }],
+    // The library would resolve quotes and escapes in a plain string.
+    subject: new x509.Name([{ CN: [{ utf8String: name }] }]),
     issuer: issuer.subjectName,
     ...validFor(days),
     signingAlgorithm,

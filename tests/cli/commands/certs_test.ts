@@ -79,3 +79,20 @@ needs(
     assertStringIncludes(err, `${key}: it doesn't belong to`);
   },
 );
+
+needs(
+  ["read", "write", "env"],
+  "certs: a host that isn't ASCII is refused, and the certificate stays",
+  async () => {
+    await using dir = await tempDir();
+    const certs = (...args: string[]) =>
+      runHere(["certs", ...args, "--certs", dir.path]);
+    const read = () => Deno.readTextFile(`${dir.path}/node1/node.crt`);
+    assertEquals((await certs("init")).code, 0);
+    const before = await read();
+    const { code, err } = await certs("node", "node1", "--hosts", "zoë.test");
+    assertEquals(code, 2, err);
+    assertStringIncludes(err, "zoë.test of node1 isn't ASCII");
+    assertEquals(await read(), before);
+  },
+);
