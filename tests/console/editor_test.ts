@@ -77,12 +77,15 @@ Deno.test("console: a diff has both texts, and keeps common lines between change
 
 Deno.test("console: JSON is indented like JSON.stringify, with the digits of its numbers", async () => {
   await fc.assert(
-    fc.property(fc.array(fc.jsonValue({ maxDepth: 5 })), (value) => {
-      assertEquals(
-        indentedJson(JSON.stringify(value, null, 1)),
-        JSON.stringify(value, null, 2),
-      );
-    }),
+    fc.property(
+      fc.array(fc.jsonValue({ maxDepth: 5, depthSize: "large" })),
+      (value) => {
+        assertEquals(
+          indentedJson(JSON.stringify(value, null, 1)),
+          JSON.stringify(value, null, 2),
+        );
+      },
+    ),
     runs(300),
   );
   assertEquals(
@@ -131,13 +134,18 @@ Deno.test("console: values of V8 look as in Deno", async () => {
 
 Deno.test("console: a damaged value of V8 is shown or refused, but never throws", async () => {
   await fc.assert(
-    fc.property(fc.jsonValue(), fc.nat(), fc.nat(255), (value, at, byte) => {
-      const data = Uint8Array.from(serialize(value));
-      assert(v8Text(data) !== null);
-      assertEquals(v8Text(data.subarray(0, at % data.length)), null);
-      data[at % data.length] = byte;
-      v8Text(data);
-    }),
+    fc.property(
+      fc.jsonValue({ depthSize: "large" }),
+      fc.nat(),
+      fc.nat(255),
+      (value, at, byte) => {
+        const data = Uint8Array.from(serialize(value));
+        assert(v8Text(data) !== null);
+        assertEquals(v8Text(data.subarray(0, at % data.length)), null);
+        data[at % data.length] = byte;
+        v8Text(data);
+      },
+    ),
     runs(2000),
   );
 });

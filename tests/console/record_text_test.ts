@@ -12,7 +12,10 @@ import {
 import { typedValueJson } from "../../proto/formats/index_text.ts";
 
 Deno.test("console: a record is split into the JSON of its fields", async () => {
-  const records = fc.dictionary(fc.string(), fc.jsonValue());
+  const records = fc.dictionary(
+    fc.string(),
+    fc.jsonValue({ depthSize: "large" }),
+  );
   await fc.assert(fc.property(records, fc.nat(2), (record, indent) => {
     const json = JSON.stringify(record, null, indent);
     const fields = fieldsOf(toLatin1(new TextEncoder().encode(json)))!;

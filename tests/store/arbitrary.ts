@@ -113,7 +113,10 @@ export function transactions(
   const { comparesMax, operationsMax } = options;
   return fc.letrec<{ transaction: TransactRequest; operation: Operation }>(
     (tie) => {
-      const branch = fc.array(tie("operation"), { maxLength: operationsMax });
+      const branch = fc.array(tie("operation"), {
+        maxLength: operationsMax,
+        size: "max",
+      });
       return {
         operation: fc.oneof(
           { maxDepth: 2, withCrossShrink: true },

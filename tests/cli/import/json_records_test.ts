@@ -10,7 +10,10 @@ const USERS = jsonRecords({ prefix: "user/", key: "id" });
 
 Deno.test("json_records: lines, arrays and indented objects give the same records", async () => {
   const texts = fc.string({ unit: fc.constantFrom(...'{}[]",\\\n\r ü') });
-  const values = fc.array(fc.oneof(fc.jsonValue(), texts), { maxLength: 4 });
+  const values = fc.array(
+    fc.oneof(fc.jsonValue({ depthSize: "large" }), texts),
+    { maxLength: 4 },
+  );
   await fc.assert(fc.property(values, async (values) => {
     const rows = values.map((value, id) => ({ id, value }));
     for (

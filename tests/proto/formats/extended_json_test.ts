@@ -33,6 +33,7 @@ Deno.test("extended JSON: dates, bigints and bytes have MongoDB's forms", () => 
 Deno.test("extended JSON: every value comes back equal", async () => {
   const values = fc.anything({
     maxDepth: 2,
+    depthSize: "large",
     maxKeys: 4,
     key: fc.constantFrom("a", "b", "$c", "toJSON", ""),
     values: [

@@ -44,11 +44,16 @@ const { object } = fc.letrec<Record<"object" | "value", string>>((tie) => ({
       { maxDepth: 3 },
       scalar,
       tie("object"),
-      fc.array(tie("value"), { maxLength: 3 }).map((all) => `[${all}]`),
+      fc.array(tie("value"), { maxLength: 3, size: "max" }).map((all) =>
+        `[${all}]`
+      ),
     ),
     space,
   ).map((parts) => parts.join("")),
-  object: fc.array(fc.tuple(space, name, space, tie("value")), { maxLength: 5 })
+  object: fc.array(fc.tuple(space, name, space, tie("value")), {
+    maxLength: 5,
+    size: "max",
+  })
     .map((fields) => `{${fields.map(([a, b, c, d]) => `${a}${b}${c}:${d}`)}}`),
 }));
 

@@ -35,7 +35,7 @@ Deno.test("JSON parser: accepts and refuses the same texts as JSON.parse", async
     maxLength: 2,
   });
   await fc.assert(
-    fc.property(fc.json(), edits, (text, edits) => {
+    fc.property(fc.json({ depthSize: "large" }), edits, (text, edits) => {
       for (const [offset, removed, added] of edits) {
         const at = offset % (text.length + 1);
         text = text.slice(0, at) + added + text.slice(at + removed);

@@ -40,11 +40,11 @@ Deno.test("record fields: the work on an array doesn't grow with its indexes and
 Deno.test("record fields: the entries in an index depend neither on other indexes nor on the parser", async () => {
   const name = fc.constantFrom("a", "b", "c", "d", "0", "$date", "$numberLong");
   const { object } = fc.letrec<{ object: object; value: unknown }>((tie) => ({
-    object: fc.dictionary(name, tie("value"), { maxKeys: 5 }),
+    object: fc.dictionary(name, tie("value"), { maxKeys: 5, size: "max" }),
     value: fc.oneof(
       { maxDepth: 3 },
       fc.constantFrom(null, 1, "1", "x", "X"),
-      fc.array(tie("value"), { maxLength: 3 }),
+      fc.array(tie("value"), { maxLength: 3, size: "max" }),
       tie("object"),
     ),
   }));

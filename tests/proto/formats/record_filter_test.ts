@@ -27,10 +27,11 @@ const { record } = fc.letrec<Record<"record" | "value", unknown>>((tie) => ({
     { maxDepth: 3 },
     scalar,
     tie("record"),
-    fc.array(tie("value"), { maxLength: 3 }),
+    fc.array(tie("value"), { maxLength: 3, size: "max" }),
   ),
   record: fc.dictionary(fc.constantFrom("a", "b"), tie("value"), {
     maxKeys: 2,
+    size: "max",
   }),
 }));
 const path = fc.constantFrom("a", "a.b", "a.b.a", "a.$date");

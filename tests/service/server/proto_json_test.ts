@@ -50,7 +50,7 @@ const { tree } = fc.letrec((tie) => ({
     children: fc.oneof(
       { maxDepth: 3 },
       fc.constant([{}]),
-      fc.array(tie("tree"), { minLength: 1, maxLength: 3 }),
+      fc.array(tie("tree"), { minLength: 1, maxLength: 3, size: "max" }),
     ),
     left: fc.constantFrom("0", "1"),
   }, { requiredKeys: [], noNullPrototype: true }),
@@ -93,13 +93,18 @@ Deno.test("proto json: refuses values that don't fit their fields", async () => 
     assertEquals(error.code, "MALFORMED");
   }
   const names = fc.constantFrom(...Object.keys(TREE.fields));
-  await fc.assert(fc.property(fc.dictionary(names, fc.jsonValue()), (value) => {
-    try {
-      roundTrip(JSON.stringify(value));
-    } catch (error) {
-      assert(error instanceof DkvError, String(error));
-    }
-  }));
+  await fc.assert(
+    fc.property(
+      fc.dictionary(names, fc.jsonValue({ depthSize: "large" })),
+      (value) => {
+        try {
+          roundTrip(JSON.stringify(value));
+        } catch (error) {
+          assert(error instanceof DkvError, String(error));
+        }
+      },
+    ),
+  );
 });
 
 Deno.test("json splitter: finds the texts in a body, however its bytes are divided", async () => {
