@@ -578,7 +578,7 @@ function reportNewValue(
 }
 
 /**
- * The commands for a single key, in the order of the help. They and `list` must also work on Node
- * 20, where the npm package runs them: see `scripts/pack/bin.ts`.
+ * The commands for a single key, in the order of the help. They and `list` must also work on
+ * Node, where the npm package runs them: see `scripts/pack/bin.ts`.
  */
 export const KEY_COMMANDS = { put, get, del, incr, ttl, expire, rename };

@@ -65,7 +65,7 @@ export interface ForeignKey {
 }
 
 /**
- * By model: the lookups of Better Auth 1.7.30 and its plugins for which their schemas declare no
+ * By model: the lookups of Better Auth 1.7.32 and its plugins for which their schemas declare no
  * index. Without the first entry, each sign-in with OAuth would read all accounts.
  */
 const UNDECLARED_LOOKUPS: Readonly<Record<string, readonly string[][]>> = {

@@ -6,7 +6,7 @@
  */
 
 import type { RateLimiterStoreAbstract } from "rate-limiter-flexible";
-// The main module of 11.6.2 has the type of this class, but not the class.
+// Programs choose the version, and the main module of 11.6.2 has only the type of this class.
 import StoreAbstract from "rate-limiter-flexible/lib/RateLimiterStoreAbstract.js";
 import Result from "rate-limiter-flexible/lib/RateLimiterRes.js";
 import { clearInterval, setInterval } from "../../base/time/timer.ts";

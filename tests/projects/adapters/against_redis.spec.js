@@ -8,6 +8,7 @@ import { RateLimiterDkv } from "@dkv/client/rate-limiter-flexible";
 import { dkvDriver } from "@dkv/client/unstorage";
 import KeyvRedis5 from "@keyv/redis";
 import { Cacheable } from "cacheable";
+import { Cacheable as Cacheable2 } from "cacheable2";
 import { RedisStore as RedisSessionStore } from "connect-redis";
 import { Hono } from "hono";
 import { rateLimiter } from "hono-rate-limiter";
@@ -233,20 +234,23 @@ describe.each(["default", "sharded"])("the database %s", (database) => {
     );
   });
 
-  test("cacheable", async () => {
-    const { client } = await open();
-    const prefix = "cacheable:";
-    // Each cache has a first tier in its own memory, like the caches of two programs.
-    const program = () =>
-      new Cacheable({ secondary: new KeyvDkv({ client, prefix }) });
-    expect(await program().set("page", "Home", HOUR_MS)).toBe(true);
-    expect(await program().get("page")).toBe("Home");
-    const { entries } = await client.page({ prefix });
-    expect(entries.map(({ expiresAtMs }) => hours(expiresAtMs - Date.now())))
-      .toEqual([1]);
-    await program().delete("page");
-    expect(await program().get("page")).toBe(undefined);
-  });
+  test.each([[2, Cacheable2], [3, Cacheable]])(
+    "cacheable %i",
+    async (_, Cache) => {
+      const { client } = await open();
+      const prefix = "cacheable:";
+      // Each cache has a first tier in its own memory, like the caches of two programs.
+      const program = () =>
+        new Cache({ secondary: new KeyvDkv({ client, prefix }) });
+      expect(await program().set("page", "Home", HOUR_MS)).toBe(true);
+      expect(await program().get("page")).toBe("Home");
+      const { entries } = await client.page({ prefix });
+      expect(entries.map(({ expiresAtMs }) => hours(expiresAtMs - Date.now())))
+        .toEqual([1]);
+      await program().delete("page");
+      expect(await program().get("page")).toBe(undefined);
+    },
+  );
 
   test("unstorage", async () => {
     const { client } = await open();

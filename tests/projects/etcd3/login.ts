@@ -14,7 +14,7 @@ import { readFileSync } from "node:fs";
 import { Etcd3, Range } from "etcd3";
 
 const [addresses = "", folder = ""] = Deno.args;
-// Deno and newer versions of Node refuse a TLS connection of grpc-js to an IP address.
+// Deno and Node refuse a TLS connection of grpc-js to an IP address.
 const hosts = addresses.replaceAll("127.0.0.1", "localhost").split(",")
   .map((address) => `https://${address}`);
 const rootCertificate = readFileSync(`${folder}/ca.crt`);
