@@ -27,8 +27,6 @@ const SHARED = {
   "users": CLIENT_ENTRIES.users,
 } as const;
 const NODE_TARGET = "node26";
-/** The oldest Deno that may import the client. Unlike Node, it can't parse `using`. */
-const CLIENT_DENO_TARGET = "deno2.2";
 const DENO_TARGET = "es2024";
 
 /** What programs on Deno import from `dkv`. */
@@ -65,7 +63,9 @@ const OPTIONS = {
 /** For programs on Node and Bun. */
 const LIBRARY_OPTIONS = {
   ...OPTIONS,
-  target: [NODE_TARGET, CLIENT_DENO_TARGET],
+  target: NODE_TARGET,
+  // Deno 2.2, which may import the client, can't parse `using`.
+  supported: { using: false },
   inject: ["scripts/pack/node_globals.ts"],
 } as const satisfies esbuild.BuildOptions;
 
