@@ -33,7 +33,7 @@ async function contextsOfJobs(kv) {
   await queue.enqueue("first");
   await queue.enqueue("second");
   await done.promise;
-  await listener.close();
+  await listener.stop();
   return seen;
 }
 
