@@ -108,11 +108,12 @@ clientSteps("tenant_queues", {
       await Promise.all(
         TENANTS.map((tenant) => jobs.of(tenant).enqueue("", { id: "long" })),
       );
-      await eventually(
-        "one held job",
-        async () => started.size === 1 && (await jobs.status()).running === 1,
-      );
+      const holdsOneJob = async () =>
+        started.size === 1 && (await jobs.status()).running === 1;
+      await eventually("one held job", holdsOneJob);
       await jobs.pause();
+      // A shard may have handed out a job before it lost its credit. The listener gives it back.
+      await eventually("one held job during the pause", holdsOneJob);
       const waiting = TENANTS.find((tenant) => !started.has(tenant))!;
       assertEquals(await jobs.of(waiting).cancel("long"), 1);
       await jobs.resume();
