@@ -15,7 +15,8 @@ import { NODE_FLAGS } from "./node_options.ts";
 
 const KNOWN: ReadonlySet<string> = new Set([
   ...Object.keys(NODE_FLAGS).map(variableOf),
-  ...[EXEC_VARIABLE, PARENT_VARIABLE],
+  EXEC_VARIABLE,
+  PARENT_VARIABLE,
   // The other commands, which often run in the same container, read these.
   ...["DKV_ENDPOINTS", "DKV_DATABASE", "DKV_CLUSTER_ID", "DKV_USER"],
   ...["DKV_PASSWORD", "DKV_CA", "DKV_CERT", "DKV_KEY", "DKV_HISTORY"],
