@@ -33,7 +33,10 @@ export const CLIENT = `client-${RELEASE}`;
 /** The folder of `dkv`'s files inside the client's folder. */
 export const NESTED = "dkv";
 
-/** Change it together with docs/runtimes.md, `pack/bundle.ts`, `.ci/programs` and the workflows. */
+/**
+ * The oldest version of Node that the packages support. docs/runtimes.md, `pack/bundle.ts`,
+ * `.ci/programs` and the workflows name the same version.
+ */
 const NODE_VERSION_MIN = "26";
 /** The version that runs `dkv`. Change it together with README.md, `.ci/run` and the workflows. */
 const DENO_VERSION = "2.9.3";

@@ -26,8 +26,8 @@ export class RangeIndex<T> {
   readonly #values = new Set<T>();
   readonly #tree = new IntervalTree<Set<T>>();
   /**
-   * The set of each exact range. @flatten-js/interval-tree 2.1.1 searches only for overlaps, so
-   * without this map, each change would walk through the ranges that overlap its own.
+   * Maps each range to its values. @flatten-js/interval-tree 2.1.1 searches only for overlaps, so
+   * without this map, `add` and `delete` would have to scan all overlapping ranges.
    */
   readonly #sets = new sortedBtree.default<Interval, Set<T>>([], compare);
 

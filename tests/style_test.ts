@@ -774,7 +774,7 @@ needs(["read"], "style: tests with fast-check use the common seed", () => {
   assertEquals(unseeded.map(({ path }) => path), []);
 });
 
-// Otherwise the test ends before its property has run.
+// `fc.assert` is asynchronous. Without `await`, a test would end before its property is checked.
 needs(["read"], "style: tests await the assertions of fast-check", () => {
   const hasty = sources().filter(({ text }) =>
     /(?<!await )fc\.assert\(/.test(text)

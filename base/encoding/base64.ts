@@ -1,5 +1,5 @@
 /**
- * Bytes in base64, because the oldest supported browsers lack `Uint8Array.toBase64`.
+ * Converts bytes to base64 and back. The oldest supported browsers have no built-in method for it.
  *
  * @module
  */

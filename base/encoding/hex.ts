@@ -1,5 +1,5 @@
 /**
- * Bytes in hexadecimal, because the oldest supported browsers lack `Uint8Array.toHex`.
+ * Converts bytes to hex and back. The oldest supported browsers have no built-in method for it.
  *
  * @module
  */

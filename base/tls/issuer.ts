@@ -78,7 +78,7 @@ export async function createCertificate(
   const keyId = subjectKeyIdOf(new Uint8Array(issuer.rawData));
   const name = owner.type === "node" ? owner.id : owner.name;
   const certificate = await x509.X509CertificateGenerator.create({
-    // The library would resolve quotes and escapes in a plain string.
+    // Without `utf8String`, @peculiar/x509 3.2.0 would decode quotes and escapes in the name.
     subject: new x509.Name([{ CN: [{ utf8String: name }] }]),
     issuer: issuer.subjectName,
     ...validFor(days),

@@ -1,6 +1,6 @@
 /**
  * Lets a launcher replace itself with a program, instead of keeping its memory only to wait.
- * Deno has no execve(2), so the script `exec.sh` does that for it:
+ * Deno has no execve(2), so the shell script `exec.sh` starts the program instead:
  *
  * ```text
  *   process 1   sh exec.sh ──┬──────────────▲── exec ──▶ the program

@@ -6,7 +6,7 @@
  */
 
 import type { RateLimiterStoreAbstract } from "rate-limiter-flexible";
-// Programs choose the version, and the main module of 11.6.2 has only the type of this class.
+// A program may install rate-limiter-flexible 11.6.2, whose main module doesn't export this class.
 import StoreAbstract from "rate-limiter-flexible/lib/RateLimiterStoreAbstract.js";
 import Result from "rate-limiter-flexible/lib/RateLimiterRes.js";
 import { clearInterval, setInterval } from "../../base/time/timer.ts";

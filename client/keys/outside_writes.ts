@@ -7,8 +7,8 @@
  * (`transactions/running_functions.ts`): a program may count a failed login outside of its
  * transaction on purpose, so that the count stays when the function throws.
  *
- * The async context tells the function's calls from the other calls of its client. A function is
- * only watched from its second run on, so that calls without a conflict pay nothing.
+ * The async context tells the function's calls from the other calls of its client. This module
+ * watches a function only from its second run on, so calls without a conflict aren't slowed down.
  *
  * @module
  */

@@ -2,8 +2,8 @@
  * Refuses a collection's write that a transaction's function makes without `.in(tx)`. Such a write
  * would be repeated in each run of the function, and would stay if the transaction fails.
  *
- * The async context tells the function's calls from the other calls of its client. A runtime
- * without an async context refuses nothing.
+ * The async context tells the function's calls from the other calls of its client. In a runtime
+ * without an async context, this module refuses no write.
  *
  * @module
  */

@@ -5,8 +5,8 @@
  *
  * No library does this job. `lossless-json` 4.3 keeps digits, but rewrites escapes, reorders
  * numeric names, and refuses duplicate names. `jsonc-parser` 3.3 edits the first of two duplicates,
- * while `JSON.parse` reads the last. Both are slower than `JSON.parse`, and recursive. A reviver
- * is recursive, too. The price: a record with a long integer is parsed twice.
+ * while `JSON.parse` reads the last. Both are slower than `JSON.parse`, and recursive. `JSON.parse`
+ * with a reviver is recursive, too. The price: a record with a long integer is parsed twice.
  *
  * @module
  */

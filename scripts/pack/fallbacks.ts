@@ -1,7 +1,7 @@
 /**
  * Replacements for the parts of JavaScript that the client uses and that some browsers and edge
- * runtimes lack. The web build has them in place of the originals (`fallback_options.ts`), so no
- * global changes.
+ * runtimes lack. The bundler inserts the replacements into the web build (`fallback_options.ts`),
+ * so the client changes no global.
  *
  * @module
  */

@@ -9,7 +9,7 @@ const JEST =
   "node_modules/jest/bin/jest.js jest.test --testTimeout=60000 --cacheDirectory=jest-cache";
 const VITEST =
   "node_modules/vitest/vitest.mjs run vitest.spec --testTimeout=60000";
-/** The limit fails a process that never exits. */
+/** Runs Node with a timeout, so that a process that never exits fails the test. */
 const NODE = "timeout 180 node";
 
 /** `tests/projects/test_runners/package.json` pins the versions. */

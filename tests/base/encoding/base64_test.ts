@@ -8,7 +8,7 @@ import {
   toBase64Url,
 } from "../../../base/encoding/base64.ts";
 
-Deno.test("base64: agrees with Buffer, and reads what it has written", async () => {
+Deno.test("base64: encoding matches Buffer, and decoding returns the original bytes", async () => {
   await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 20_000, size: "max" }), (bytes) => {
       const buffer = Buffer.from(bytes);
@@ -26,7 +26,7 @@ Deno.test("base64: agrees with Buffer, and reads what it has written", async () 
   );
 });
 
-Deno.test("base64: a text that it can't have written is refused", () => {
+Deno.test("base64: the decoder refuses text that the encoder never produces", () => {
   for (const text of ["A", "AB", "AA==", "A+A/", "AA A"]) {
     assertEquals(fromBase64Url(text), null, text);
   }

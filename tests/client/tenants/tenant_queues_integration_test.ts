@@ -112,7 +112,7 @@ clientSteps("tenant_queues", {
         started.size === 1 && (await jobs.status()).running === 1;
       await eventually("one held job", holdsOneJob);
       await jobs.pause();
-      // A shard may have handed out a job before it lost its credit. The listener gives it back.
+      // A shard may have delivered a second job just before the pause. Wait until that job is back.
       await eventually("one held job during the pause", holdsOneJob);
       const waiting = TENANTS.find((tenant) => !started.has(tenant))!;
       assertEquals(await jobs.of(waiting).cancel("long"), 1);

@@ -21,7 +21,7 @@ async function runsOfSelfConflict(kv) {
   return runs;
 }
 
-/** The values that two jobs find in the async context, which each of them then changes. */
+/** Runs two jobs that each change the async context, and returns the value that each job saw. */
 async function contextsOfJobs(kv) {
   const user = new AsyncLocalStorage(), queue = kv.queue("contexts");
   const seen = [], done = Promise.withResolvers();

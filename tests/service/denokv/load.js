@@ -42,7 +42,7 @@ const written = [];
 async function attempt({ kv, KvU64 }, key) {
   if (mode === "add") return (await kv.atomic().sum(key, 1n).commit()).ok;
   const entry = await kv.get(key);
-  // Not a number, because each client reads a `KvU64`, whichever runtime has written it.
+  // The counter is a `KvU64`, because every client can read that type from every other client.
   const next = new KvU64((entry.value?.value ?? 0n) + 1n);
   const { ok } = await kv.atomic().check(entry).set(key, next).commit();
   if (ok) written.push(Number(next.value));
