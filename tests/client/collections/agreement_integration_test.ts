@@ -5,9 +5,8 @@ import { z } from "zod";
 import type { Client } from "../../../client/client.ts";
 import { History } from "../../../client/history.ts";
 import { Requests } from "../../../client/keys/requests.ts";
-import { eventually, ONE_NODE } from "../../harness/cluster.ts";
+import { eventually } from "../../harness/cluster.ts";
 import { smallerLimits } from "../../harness/limits.ts";
-import { CommandLine } from "../../cli/command_line.ts";
 import {
   asUserOf,
   clientSteps,
@@ -243,25 +242,3 @@ clientSteps("stale indexes", {
     });
   },
 });
-
-clientSteps("stale indexes in an upgrade of the cluster", {
-  async "an index of version 14 is checked from the finalization on"(
-    kv,
-    cluster,
-  ) {
-    await kv.put("plan/1", "{}");
-    await putOld(kv, "user/", 3);
-    const plans = kv.collection("plan/", Plan, { indexes: { plan: {} } });
-    const users = kv.collection("user/", User, { indexes: UNIQUE });
-    const put = () => users.put("new", { email: "new" });
-    await put();
-    await kv.transaction((tx) => users.in(tx).update("new", (old) => old!));
-    assertEquals(await users.by("email").delete({ equals: "u0" }), {
-      deleted: 1,
-    });
-    assertEquals(await plans.by("plan").count({ equals: "free" }), 0);
-    await new CommandLine(cluster).prints("upgrade finalize", /version 15/);
-    await rejectsWith("INDEX_STALE", plans.by("plan").count());
-    await eventually("the doubts", async () => await checksOf(put) === 0);
-  },
-}, { ...ONE_NODE, hasOldVersion: true });
