@@ -1,0 +1,60 @@
+/**
+ * Gives one form to the texts that people read as the same, by frozen tables (`case_folding.ts`,
+ * `unicode_classes.ts`). So nodes and clients agree, whichever Unicode their runtimes have.
+ *
+ * @module
+ */
+
+import { foldCase } from "./case_folding.ts";
+import { isWordCharacter, replaceMarked } from "./unicode_classes.ts";
+
+const NOT_ASCII = /[\u0080-\uffff]/;
+/** Besides these, only the capitals of ASCII fold to something else. */
+const ALL_NOT_ASCII = /[\u0080-\u{10ffff}]/gu;
+const CAPITALS = /[A-Z]+/g;
+/** How many characters a folding remembers. It forgets all of them when it has more. */
+const REMEMBERED_MAX = 30_000;
+
+export interface FoldingRules {
+  /** Folds one character beyond ASCII. The result has no capitals. */
+  character(character: string): string;
+  /** Afterwards, gives a character and the marks after it their final form. */
+  marked(both: string, base: string, marks: string): string;
+}
+
+/** Returns a function that folds a text by these rules, and turns ASCII into lower case. */
+export function foldingBy(rules: FoldingRules): (text: string) => string {
+  const remembered = new Map<string, string>();
+  const foldCharacter = (character: string) => {
+    let folded = remembered.get(character);
+    if (folded !== undefined) return folded;
+    if (remembered.size === REMEMBERED_MAX) remembered.clear();
+    remembered.set(character, folded = rules.character(character));
+    return folded;
+  };
+  return (text) => {
+    if (!NOT_ASCII.test(text)) return text.toLowerCase();
+    const folded = text.replace(CAPITALS, (letters) => letters.toLowerCase())
+      .replace(ALL_NOT_ASCII, foldCharacter);
+    return NOT_ASCII.test(folded)
+      ? replaceMarked(folded, rules.marked)
+      : folded;
+  };
+}
+
+/**
+ * Returns the same text for texts that differ only in case, or in how their letters are composed:
+ * "Menü" from a keyboard, and "MENÜ" with a separate accent, as macOS writes the names of files.
+ * Accents still count, and stay with their letters, so the result for "Menü" has no "menu" in it.
+ */
+export const foldText: (text: string) => string = /* @__PURE__ */ foldingBy({
+  character: (character) =>
+    foldCase(
+      isWordCharacter(character) ? character.normalize("NFD") : character,
+    ),
+  marked(both, base, marks) {
+    if (!isWordCharacter(base)) return base + marks.normalize("NFC");
+    // The Turkish İ folds to an i with a second dot, which nobody types.
+    return (base === "i" ? both.replace("\u0307", "") : both).normalize("NFC");
+  },
+});
