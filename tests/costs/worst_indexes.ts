@@ -195,10 +195,16 @@ async function* manyEntries(user: User): AsyncGenerator<WorstRequest, void> {
         all: true,
       }),
   };
+  const toRevision = await user.revision();
   yield {
     name: "a revert of the most entries",
     covers: "revert History.Revert",
-    send: () => user.call("History.Revert", { range: APP_RANGE, fromRevision }),
+    send: () =>
+      user.call("History.Revert", {
+        range: APP_RANGE,
+        fromRevision,
+        toRevision,
+      }),
   };
   const revision = await user.revision();
   yield {

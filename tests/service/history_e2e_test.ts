@@ -460,13 +460,13 @@ clusterTest(
         key: bytes("renamed"),
         revision: 0,
       })).versions[0]!;
-    await kv.delete("deleted");
+    const { revision: toRevision } = await kv.delete("deleted");
     await cluster.stop("node1");
     await cluster.restart("node1");
     await rawCalls(kv).call(HISTORY_METHODS.Revert, {
       range: { start: NONE, end: NONE },
       fromRevision: beforeRename - 1,
-      toRevision: 0,
+      toRevision: toRevision!,
     });
     assertEquals(
       [...await stateOf(kv)],
