@@ -202,7 +202,7 @@ export const ERROR_TABLE = {
     http: 409,
     advice: "choose another value, or change the other record first",
   },
-  /** A key of the write has changed since, or can't get its earlier value back. */
+  /** A key of an undo has changed or can't go back, or a revert without an end would delete keys. */
   UNDO_REFUSED: {
     class: "precondition",
     grpc: 9,

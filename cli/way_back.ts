@@ -57,15 +57,11 @@ export async function deleteWithWayBack<Result>(
     lastMs = Math.max(lastMs, timeMs);
   };
   const noteRevert = (atMs: number, untilMs?: number) => {
-    const { endpoints, user, certs } = cli.connecting(IDENTITY_FLAGS);
-    const flags = flagsText({
-      prefix: keys.prefix,
-      ...Object.fromEntries(BOUNDS.map((name) => [name, keys[name]])),
-      database,
-      at: new Date(atMs).toJSON(),
-      until: untilMs === undefined ? undefined : new Date(untilMs).toJSON(),
-      ...{ endpoints, user, certs },
-    });
+    const period = {
+      at: new Date(atMs),
+      until: untilMs ? new Date(untilMs) : undefined,
+    };
+    const flags = revertFlags(cli, { keys, database, ...period });
     note(`To get the keys back: dkv revert --deleted ${flags}`);
   };
   try {
@@ -79,6 +75,28 @@ export async function deleteWithWayBack<Result>(
     if (mayHaveDeleted) noteRevert(Math.min(calledMs, firstMs - 1));
     throw error;
   }
+}
+
+/** The keys and the period of a revert. It begins at a time or at a revision. */
+interface Reverting extends Pick<Deleting<unknown>, "keys" | "database"> {
+  readonly at: Date | number;
+  readonly until: Date | undefined;
+}
+
+/** The flags of a `dkv revert` that reaches the same cluster and database as this command. */
+export function revertFlags(
+  cli: Invocation,
+  { keys, database = databaseOf(cli) ?? "default", at, until }: Reverting,
+): string {
+  const { endpoints, user, certs } = cli.connecting(IDENTITY_FLAGS);
+  return flagsText({
+    prefix: keys.prefix,
+    ...Object.fromEntries(BOUNDS.map((name) => [name, keys[name]])),
+    database,
+    ...typeof at === "number" ? { revision: `${at}` } : { at: at.toJSON() },
+    until: until?.toJSON(),
+    ...{ endpoints, user, certs },
+  });
 }
 
 /** A Unix time between the earlier and the later writes. */

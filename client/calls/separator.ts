@@ -1,6 +1,6 @@
 /**
- * The rule for a prefix that stands for an owner: a keyspace, a collection or a permission. Such a
- * prefix ends in a separator. Without the rule, `user/1` would also own the keys of `user/10`.
+ * The rule for the prefix of a keyspace, a collection, a permission, a delete or a revert. Such a
+ * prefix ends in a separator. Without the rule, `user/1` would also take the keys of `user/10`.
  *
  * @module
  */

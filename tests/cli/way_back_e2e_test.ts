@@ -52,7 +52,7 @@ clusterTest(
       };
       const flags = `--database ${database.name} --timeout 60s`;
       await fill(kv, "paid");
-      await takesBackDelete(place, `dkv del --prefix ann ${flags}`);
+      await takesBackDelete(place, `dkv del --prefix ann --partial ${flags}`);
       // An erased tenant takes no keys until the revert.
       await takesBackDelete(
         { ...place, writer: "bob" },

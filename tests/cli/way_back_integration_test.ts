@@ -21,7 +21,12 @@ clientSteps("way back", {
     const address = `--endpoints ${cluster.addresses}`;
     const bounds = ["--gt , --lte=-a", "--gte=-a --lt b"];
     for (
-      const keys of ["--prefix=-a", "--from=-a --to b", "--to b", ...bounds]
+      const keys of [
+        "--prefix=-a --partial",
+        "--from=-a --to b",
+        "--to b",
+        ...bounds,
+      ]
     ) {
       await kv.put("-a", keys);
       const line = wayBackIn(await dkv.run(`del ${keys} ${address}`));
@@ -31,7 +36,7 @@ clientSteps("way back", {
       );
       await dkv.prints(line, "1 key reverted\n");
     }
-    assertEquals(wayBackIn(await dkv.run(`del --prefix none ${address}`)), "");
+    assertEquals(wayBackIn(await dkv.run(`del --prefix none/ ${address}`)), "");
   },
 
   async "it names a key that was created again, and fails"(kv, cluster) {

@@ -22,7 +22,13 @@ import {
   rejectsWith,
 } from "./helpers.ts";
 
-const NOTHING = { reverted: 0, conflicts: 0, skipped: 0, refused: [] };
+const NOTHING = {
+  reverted: 0,
+  deleted: 0,
+  conflicts: 0,
+  skipped: 0,
+  refused: [],
+};
 
 /** Gives each key the fate that its name says, and returns the revisions around the changes. */
 async function changeAndDelete(
@@ -225,7 +231,7 @@ clientSteps("history", {
         const keys = Array.from({ length: 500 }, (_, at) => `many${at}/a`);
         await Promise.all(keys.map((key) => kv.put(key, "100")));
         const since = await passedMoment(kv);
-        await kv.deleteRange({ prefix: "many" });
+        await kv.deleteRange({ prefix: "many", partial: true });
         await Promise.all(keys.slice(150).map((key) => kv.put(key, "5")));
         const { reverted, recreated } = await new History(kv)
           .revert({ prefix: "many", since, deletedOnly: true });
@@ -283,6 +289,7 @@ clientSteps("history", {
       assertEquals(await diff.revert({ dryRun }), {
         ...NOTHING,
         reverted: 2,
+        deleted: 1,
         leftOut: [],
       });
     }

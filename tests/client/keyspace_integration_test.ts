@@ -522,7 +522,7 @@ clientSteps("keyspace", {
     assertEquals(await kv.count(), 7);
     assertEquals(await kv.count({ prefix: "p" }), 5);
     assertEquals(await kv.count({ range: { start: "p3" } }), 3);
-    const { revision } = await kv.deleteRange({ prefix: "p" });
+    const { revision } = await kv.deleteRange({ prefix: "p", partial: true });
     assertEquals(await kv.count({ revision: revision! - 1 }), 7);
     assertEquals(await kv.count({ prefix: "p", allowStale: true }), 0);
   },

@@ -127,7 +127,7 @@ const WORK: Record<string, (cluster: TestCluster) => Promise<unknown>> = {
   async "shrinking files"(cluster) {
     for (const database of ["events", "copy"]) {
       await using kv = await open(cluster, database);
-      await kv.deleteRange({ prefix: "user" });
+      await kv.deleteRange({ prefix: "user", partial: true });
     }
     const isShrunk = () => databaseBytes(cluster) < 6 * MIB;
     await eventually("the files are nearly empty", isShrunk, TIMEOUT_MS);

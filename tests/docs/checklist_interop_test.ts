@@ -87,7 +87,10 @@ for (const [name, { records, valueBytes, indexes }] of Object.entries(SHAPES)) {
 
       await replaceDisk(cluster);
       await restoreTenant(cluster);
-      const wayBack = await dkv(cluster, "del --prefix t --database shop");
+      const wayBack = await dkv(
+        cluster,
+        "del --prefix t --partial --database shop",
+      );
       assertEquals(await kv.count({ prefix: "t" }), 0);
       await dkv(cluster, wayBack);
       assertEquals(await kv.count({ prefix: "t" }), records);

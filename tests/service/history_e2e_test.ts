@@ -239,10 +239,9 @@ clusterTest(
       ]);
       await checkVersions(kv, states, `a/${round}`);
     }
-    assertEquals(
-      (await runOn(cluster, "revert", "--prefix=", "--revision", "200")).code,
-      0,
-    );
+    const period = ["--revision", "200", "--until", await momentOf(kv)];
+    const { code } = await runOn(cluster, "revert", "--prefix=", ...period);
+    assertEquals(code, 0);
     assertEquals(await stateOf(kv), states[200]);
     assertEquals(
       (await runOn(cluster, "diff", "--prefix=", "--revision", "200")).code,
@@ -591,9 +590,14 @@ clusterTest(
       allowStale: false,
     });
     assertEquals([next, nodes], [NONE, []]);
-    await kv.deleteRange({ prefix: "ka" });
+    await kv.deleteRange({ prefix: "ka", partial: true });
     await kv.put("kept", "v", { ttlMs: 3_600_000 });
-    const revert = ["revert", "--prefix", "k", "--revision", `${revision}`];
+    const revert = [
+      "revert",
+      "--prefix=k",
+      "--partial",
+      `--revision=${revision}`,
+    ];
     assertMatch(
       await dkv(...revert, "--dry-run"),
       /^1 key would be reverted; 1 left alone/,
@@ -662,6 +666,7 @@ clusterTest(
     );
     assertEquals(await json("revert", ...span), [{
       reverted: 0,
+      deleted: 0,
       conflicts: 1,
       skipped: 0,
     }]);
@@ -727,12 +732,12 @@ clusterTest(
     });
     const env = { DKV_ENDPOINTS: proxy.address, DKV_DATABASE: "shop" };
     const { code, out, err } = await new CommandLine(cluster, { env })
-      .run(`revert --prefix u --at ${moment} --timeout 30s --json`);
+      .run(`revert --prefix u --partial --at ${moment} --timeout 30s --json`);
     const state = await stateOf(kv);
     assertEquals(written.filter((key) => state.get(key) !== "new"), []);
     assertEquals(
       [code, state.size, JSON.parse(out)],
-      [1, 420, { reverted: 380, conflicts: 20, skipped: 0 }],
+      [1, 420, { reverted: 380, deleted: 0, conflicts: 20, skipped: 0 }],
       err,
     );
   },
@@ -762,7 +767,7 @@ clusterTest(
     });
     const env = { DKV_ENDPOINTS: proxy.address, DKV_DATABASE: "shop" };
     const [{ reverted }] = await new CommandLine(cluster, { env })
-      .json(`revert --prefix u --at ${moment} --timeout 30s`);
+      .json(`revert --prefix u --partial --at ${moment} --timeout 30s`);
     assertEquals([reverted, await kv.count()], [20, 40]);
   },
 );

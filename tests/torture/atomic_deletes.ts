@@ -67,7 +67,9 @@ const before = await Promise.all(pids.map((pid) => peakBytesOf(pid, "reset")));
 const oldLines = new Set(cluster.ids.flatMap((id) => cluster.linesOf(id)));
 const beganMs = performance.now();
 await Promise.all(
-  prefixes.map((prefix) => kv.atomic().deleteRange({ prefix }).commit()),
+  prefixes.map((prefix) =>
+    kv.atomic().deleteRange({ prefix, partial: true }).commit()
+  ),
 );
 for (const id of cluster.ids) {
   await using one = await cluster.connectTo(id, {

@@ -94,7 +94,7 @@ async function emptyDisk({ cluster, nodes }: Site): Promise<void> {
 }
 
 async function deleteAndRevert(site: Site, began: Date): Promise<void> {
-  const all = ["--prefix", STORED_PREFIX, "--database", DATABASE];
+  const all = ["--prefix", STORED_PREFIX, "--partial", "--database", DATABASE];
   await runDkv(site, ["del", ...all]);
   await checkStored(site.kv, 0);
   await runDkv(site, ["revert", ...all, "--at", began.toISOString()]);

@@ -188,7 +188,7 @@ async function deleteInBatches(cluster: TestCluster): Promise<void> {
     (at) => at < 1100 ? "erased/" : `old${at}/`,
   );
   await orders.put("kept/1", "before");
-  await orders.deleteRange({ prefix: "old" });
+  await orders.deleteRange({ prefix: "old", partial: true });
   await orders.tenants.erase("erased");
   await orders.put("old2000/2000", "after");
   await using scratch = await create("scratch", (at) => `${at}/`);

@@ -21,7 +21,7 @@ const ARGUMENTS: Readonly<Record<string, readonly unknown[]>> = {
   get: ["k"],
   delete: ["k"],
   deleteMany: [["k"]],
-  deleteRange: [{ prefix: "k" }],
+  deleteRange: [{ prefix: "k/" }],
   transact: [{}],
   batch: [[]],
   getMany: [["k"]],

@@ -65,7 +65,7 @@ async function transactions(kv: Client, a: Keyspace): Promise<void> {
       { type: "list", prefix: "" },
       { type: "put", key: "k", value: "4", returnPrevious: true },
       { type: "modify", key: "n", function: "add", operand: 1 },
-      { type: "delete", prefix: "x", returnPrevious: true },
+      { type: "delete", prefix: "x", partial: true, returnPrevious: true },
     ],
   });
   assertEquals(succeeded, true);

@@ -96,7 +96,8 @@ class Story {
       migrate: () =>
         fares.migrate(undefined, { limit: random.between(1, KEYS.length) }),
       revert: () =>
-        history.revert({ prefix, since: random.pick(this.#revisions) }),
+        history.diff({ prefix, since: random.pick(this.#revisions) })
+          .then((diff) => diff.revert()),
       undo: () =>
         history.undo({
           prefix,

@@ -17,7 +17,7 @@ clusterTest("costs: the meter notices growth", ONE_NODE, async (cluster) => {
   await Promise.all(times(100, (at) => large.put(`${at}`, "")));
   await Promise.all(times(100, (at) => large.put(`x${at}`, "")));
   flusher.flush();
-  await large.deleteRange({ prefix: "x" });
+  await large.deleteRange({ prefix: "x", partial: true });
   flusher.flush();
   const inBoth = (call: (kv: Keyspace) => Promise<unknown>) => ({
     small: () => call(small),

@@ -237,7 +237,7 @@ const AFTER_DELETE = readsOf<Tx>(async ({ kv }, use) => {
   const rollback = new Error("Keep the users");
   let answer: unknown;
   await kv.transaction(async (tx) => {
-    tx.deleteRange({ prefix: "user/a" });
+    tx.deleteRange({ prefix: "user/a", partial: true });
     answer = await use(tx);
     throw rollback;
   }).catch((error) => {

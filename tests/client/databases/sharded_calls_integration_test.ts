@@ -49,14 +49,17 @@ async function checkKeys(events: Client): Promise<void> {
   assert((await events.ttl("ann/3"))! > 0);
   assertEquals((await events.delete("ann/3")).deleted, 1);
   assertEquals(await events.increment("ann/count"), 1);
-  assertEquals((await events.deleteRange({ prefix: "ann/c" })).deleted, 1);
+  assertEquals(
+    (await events.deleteRange({ prefix: "ann/c", partial: true })).deleted,
+    1,
+  );
 }
 
 async function checkTogether(events: Client): Promise<void> {
   const { ok } = await events.atomic()
     .check("ann/9", null)
     .put("ann/9", "new")
-    .deleteRange({ prefix: "ann/1" })
+    .deleteRange({ prefix: "ann/1", partial: true })
     .commit();
   assert(ok);
   await events.put("ann/1", "ann/1");

@@ -59,13 +59,13 @@ const OUTDATING: Record<string, Script> = {
   "delete of a list": [getNext, (kv, run) => kv.deleteMany(["x", `k/${run}`])],
   "delete of a range": [
     getNext,
-    (kv, run) => kv.deleteRange({ prefix: `k/${run}` }),
+    (kv, run) => kv.deleteRange({ prefix: `k/${run}`, partial: true }),
   ],
   rename: [getNext, (kv, run) => kv.rename(`k/${run}`, "x")],
   "delete of a listed key": [list, (kv, run) => kv.delete(`k/${run}`)],
   "delete of a listed range": [
     list,
-    (kv, run) => kv.deleteRange({ prefix: `k/${run}` }),
+    (kv, run) => kv.deleteRange({ prefix: `k/${run}`, partial: true }),
   ],
   "new counted key": [count, (kv, run) => kv.put(`k/new${run}`, "")],
   "edit of a match": [query, (kv) => accountsOf(kv).update("ann", credit)],

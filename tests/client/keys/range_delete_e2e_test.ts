@@ -30,7 +30,7 @@ import { observe } from "../../costs/counters.ts";
 
 const ANN = { prefix: "ann/" };
 const KEYS = 40;
-const WIDE = { prefix: "t" };
+const WIDE = { prefix: "t", partial: true };
 const FOLDERS = Array.from({ length: 20 }, (_, at) => `t${at}/`);
 
 clusterTest(
@@ -202,7 +202,10 @@ async function fill(kv: Client, prefix = ANN.prefix): Promise<string[]> {
 async function keepsNewKeys(kv: Client): Promise<void> {
   const deletes = [
     () => kv.deleteRange(ANN),
-    () => Promise.all(["b", "a"].map((prefix) => kv.deleteRange({ prefix }))),
+    () =>
+      Promise.all(
+        ["b", "a"].map((prefix) => kv.deleteRange({ prefix, partial: true })),
+      ),
     () => new Admin(kv).clear(),
   ];
   for (const empty of deletes) {
@@ -313,7 +316,10 @@ async function endsBeforeClose(
   database: TestDatabase,
 ): Promise<void> {
   const closing = await database.connect();
-  await Promise.all([closing.deleteRange({ prefix: "a" }), closing.close()]);
+  await Promise.all([
+    closing.deleteRange({ prefix: "a", partial: true }),
+    closing.close(),
+  ]);
   assertEquals(await kv.count(ANN), 0);
 }
 

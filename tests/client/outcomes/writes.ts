@@ -121,7 +121,7 @@ const COLLECTIONS = scenarios(async ({ kv }) => {
   "Collection.delete": (collection) => collection.delete("a"),
   "Collection.deleteMany": (collection) => collection.deleteMany(["a"]),
   "Collection.deleteRange": (collection) =>
-    collection.deleteRange({ prefix: "a" }),
+    collection.deleteRange({ prefix: "a", partial: true }),
   "Collection.expire": (collection) => collection.expire("a", ttlMs),
 });
 

@@ -75,7 +75,7 @@ clientSteps("local reads", {
       [() => own.increment("k"), "2"],
       [() => own.rename("k", "other")],
       [() => own.rename("other", "k"), "2"],
-      [() => kv.deleteRange({ prefix: "a" })],
+      [() => kv.deleteRange({ prefix: "a", partial: true })],
       [() => own.atomic().put("k", "3", { lease }).commit(), "3"],
       [() => new LowLevel(own).revoke(lease)],
       [() => own.update("k", () => "4"), "4"],
@@ -160,7 +160,8 @@ clientSteps("local reads", {
     assertEquals([before, between, after], [undefined, "1", "2"]);
     const [, , afterRange] = await Promise.all([
       text("b"),
-      kv.atomic().put("c/b", "1").deleteRange({ prefix: "c/x" }).commit(),
+      kv.atomic().put("c/b", "1").deleteRange({ prefix: "c/x", partial: true })
+        .commit(),
       text("b"),
     ]);
     assertEquals(afterRange, "1");
@@ -173,7 +174,11 @@ clientSteps("local reads", {
         () => kv.delete("c/a"),
         () => kv.put("c/a", "2"),
         () => slow.put("a", 2),
-        () => kv.atomic().delete("c/a").deleteRange({ prefix: "c/x" }).commit(),
+        () =>
+          kv.atomic().delete("c/a").deleteRange({
+            prefix: "c/x",
+            partial: true,
+          }).commit(),
         (cache) => (cache.close(), kv.delete("c/a")),
       ];
       for (const later of laterCalls) {
@@ -367,7 +372,7 @@ clientSteps("local reads", {
     );
     using cache = kv.cache("c/", { ...PATIENT, bytesMax: 10_000 });
     await cached(cache, "hot");
-    await other.atomic().deleteRange({ prefix: "c/k" }).commit();
+    await other.atomic().deleteRange({ prefix: "c/k", partial: true }).commit();
     await eventually("the cache is empty", () => cache.bytes === 0);
     await cached(cache, "hot");
   },

@@ -185,8 +185,8 @@ clientSteps("runs of transactions", {
     await Promise.all([..."abcde"].map((key) => kv.put(key, "")));
     let runs = 0;
     await kv.transaction(async (tx) => {
-      tx.deleteRange({ prefix: "b" });
-      tx.deleteRange({ prefix: "d" });
+      tx.deleteRange({ prefix: "b", partial: true });
+      tx.deleteRange({ prefix: "d", partial: true });
       tx.put("d2", "");
       const keys = (reverse: boolean) =>
         Array.fromAsync(tx.list({ reverse }), ({ key }) => key);

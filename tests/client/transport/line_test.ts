@@ -291,7 +291,7 @@ test("each call of an adapter has the client's timeout as a fixed limit", async 
     update: keys.update("f", () => ""),
     transaction: keys.transaction((tx) => tx.get("g")),
     deleteMany: keys.deleteMany(["h", "i"]),
-    deleteRange: keys.deleteRange({ prefix: "j" }),
+    deleteRange: keys.deleteRange({ prefix: "j", partial: true }),
     list: Array.fromAsync(keys.prefix("k", { partial: true }).list()),
     count: keys.count(),
     record: records.get("l"),

@@ -202,8 +202,11 @@ async function split(): Promise<Cell[]> {
 /** Reverts the creation of the state, and then reverts that revert, which must lose nothing. */
 async function revert(sample: Sample): Promise<Cell> {
   const { place, before, row } = sample;
-  const revertTo = (timeMs: number) =>
-    dkv(place, `revert --prefix= --at ${new Date(timeMs).toJSON()}`);
+  const revertTo = async (timeMs: number) => {
+    const [at, until] = [timeMs, await momentOf(place.kv)]
+      .map((ms) => new Date(ms).toJSON());
+    return await dkv(place, `revert --prefix= --at ${at} --until ${until}`);
+  };
   const createdMs = await momentOf(place.kv);
   const output = await revertTo(before.timeMs);
   const isCarried = !await isOriginal(sample, place);

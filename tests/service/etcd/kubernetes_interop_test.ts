@@ -43,7 +43,7 @@ programTest(
     const { code, err } = await runOn(
       cluster,
       "revert",
-      "--prefix=/registry/configmaps/kube-system/settings",
+      "/registry/configmaps/kube-system/settings",
       `--revision=${metadata.resourceVersion}`,
     );
     assertEquals(code, 0, err);

@@ -1,0 +1,182 @@
+/** A delete or a revert takes neither a neighbour's keys, nor keys that its caller hasn't seen. */
+
+import {
+  assert,
+  assertEquals,
+  assertMatch,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
+import { toRange } from "../../client/calls/keys.ts";
+import type { Client } from "../../client/client.ts";
+import { History } from "../../client/history.ts";
+import { HISTORY_METHODS } from "../../proto/generated/kvstore_client.ts";
+import { CommandLine } from "../cli/command_line.ts";
+import { rawCalls } from "../harness/raw_calls.ts";
+import {
+  clientSteps,
+  inEachKind,
+  keysOf,
+  passedMoment,
+  rejectsWith,
+} from "./helpers.ts";
+
+interface Selection {
+  readonly prefix: string;
+  readonly partial?: boolean;
+}
+
+/** What a removal gets: the keys, and the revision and a time just after their creation. */
+type Remove = (
+  keys: Selection,
+  created: { revision: number; time: Date },
+) => Promise<unknown>;
+
+const USERS = ["user/1/card", "user/10/card"];
+
+/** Checks that `user/1` is refused with `advice`, and that both ways out work. */
+async function checkRemoval(
+  kv: Client,
+  { remove, advice }: { remove: Remove; advice: RegExp },
+): Promise<void> {
+  const create = async () => {
+    await kv.deleteMany(USERS);
+    const { revision } = await kv.atomic().put(USERS[0]!, "{}")
+      .put(USERS[1]!, "{}").commit();
+    return { revision: revision!, time: await passedMoment(kv) };
+  };
+  const created = await create();
+  const refused = async () => await remove({ prefix: "user/1" }, created);
+  assertMatch((await assertRejects(refused, Error)).message, advice);
+  assertEquals(await keysOf(kv, "user/"), USERS);
+  await remove({ prefix: "user/1/" }, created);
+  assertEquals(await keysOf(kv, "user/"), ["user/10/card"]);
+  await remove({ prefix: "user/1", partial: true }, await create());
+  assertEquals(await keysOf(kv, "user/"), []);
+}
+
+clientSteps("careless selections", {
+  async "a program's prefix needs its separator, or partial"(kv) {
+    const history = new History(kv), users = kv.collection("user/");
+    const ofUsers = (keys: Selection) => ({
+      ...keys,
+      prefix: keys.prefix.slice("user/".length),
+    });
+    const removals: Remove[] = [
+      (keys) => kv.deleteRange(keys),
+      (keys) => kv.atomic().deleteRange(keys).commit(),
+      (keys) => kv.transaction((tx) => tx.deleteRange(keys)),
+      (keys) => users.deleteRange(ofUsers(keys)),
+      (keys) => kv.transaction((tx) => users.in(tx).deleteRange(ofUsers(keys))),
+      (keys) => kv.tenants.of("user").deleteRange(ofUsers(keys)),
+      (keys, { revision }) => history.undo({ ...keys, revision }),
+      (keys, { revision }) =>
+        history.revert({ ...keys, since: revision - 1, until: revision }),
+      async (keys, { revision }) =>
+        (await history.diff({ ...keys, since: revision - 1 })).revert(),
+    ];
+    for (const remove of removals) {
+      await checkRemoval(kv, { remove, advice: /1\/".*partial: true/ });
+    }
+  },
+
+  async "a command's prefix needs its separator, or --partial"(kv, cluster) {
+    const dkv = new CommandLine(cluster);
+    const lines = [
+      "del KEYS",
+      "txn --then 'del KEYS'",
+      "revert KEYS PERIOD",
+      "reclaim KEYS --yes",
+    ];
+    for (const line of lines) {
+      const remove: Remove = async (
+        { prefix, partial },
+        { revision, time },
+      ) => {
+        const { code, err } = await dkv.run(
+          line.replace(
+            "KEYS",
+            `--prefix ${prefix}${partial ? " --partial" : ""}`,
+          )
+            .replace(
+              "PERIOD",
+              `--revision ${revision - 1} --until ${time.toJSON()}`,
+            ),
+        );
+        if (code !== 0) throw new Error(`${code} ${err}`);
+      };
+      await checkRemoval(kv, { remove, advice: /^2 .*user\/1\/.*--partial/ });
+    }
+  },
+
+  async "other prefixes need no separator"(kv) {
+    const { revision: since } = await kv.put("log/2025-01-07", "old");
+    for (const prefix of ["cart:", Uint8Array.of(1)]) {
+      assertEquals((await kv.deleteRange({ prefix })).deleted, 0);
+    }
+    assertEquals(await kv.count({ prefix: "log/2025-0" }), 1);
+    await kv.prefix("log/2025", { partial: true }).deleteRange({ prefix: "" });
+    const { reverted } = await new History(kv)
+      .revert({ prefix: "log/2025", since, deletedOnly: true });
+    assertEquals(reverted, 1);
+  },
+
+  "a revert without an end deletes nothing": inEachKind(async (kv) => {
+    const history = new History(kv);
+    await kv.put("ann/1", "old");
+    const all = { prefix: "", since: await passedMoment(kv) };
+    await kv.delete("ann/1");
+    await kv.put("eve/2", "new");
+    await passedMoment(kv);
+    const error = await rejectsWith("UNDO_REFUSED", history.revert(all));
+    assert(error.noEffect);
+    assertStringIncludes(error.message, '"eve/2"');
+    const preview = await history.revert({ ...all, dryRun: true });
+    assertEquals([preview.reverted, preview.deleted], [2, 1]);
+    assertEquals(await keysOf(kv, ""), ["eve/2"]);
+
+    await passedMoment(kv);
+    await kv.put("eve/3", "newer");
+    const until = new Date(/new Date\("(.*)"\)/.exec(error.message)![1]!);
+    const { reverted, deleted } = await history.revert({ ...all, until });
+    assertEquals([reverted, deleted], [2, 1]);
+    assertEquals(await keysOf(kv, ""), ["ann/1", "eve/3"]);
+  }),
+
+  async "a new key that a revert would leave alone doesn't stop it"(kv) {
+    await using lease = await kv.lease({ ttlMs: 3_600_000 });
+    const { revision: since } = await kv.put("host/list", "old");
+    await kv.put("host/list", "new");
+    await kv.put("host/a", "", { lease: lease.id });
+    const { reverted, deleted, skipped } = await new History(kv)
+      .revert({ prefix: "host/", since });
+    assertEquals([reverted, deleted, skipped], [1, 0, 1]);
+  },
+
+  async "a node refuses such a revert, too"(kv) {
+    const { revision } = await kv.put("raw/new", "");
+    const range = toRange({ prefix: "raw/" });
+    const revert = { range, fromRevision: revision - 1, toRevision: 0 };
+    const call = rawCalls(kv).call(HISTORY_METHODS.Revert, revert);
+    await rejectsWith("UNDO_REFUSED", call);
+    assertEquals(await keysOf(kv, "raw/"), ["raw/new"]);
+  },
+
+  async "dkv revert prints the line with the end"(kv, cluster) {
+    const dkv = new CommandLine(cluster);
+    const selections = ["--prefix=-o --partial", "--from=-o --to=-p", "-- -o1"];
+    for (const keys of selections) {
+      const at = await passedMoment(kv);
+      await kv.put("-o1", "new");
+      await passedMoment(kv);
+      const { code, err } = await dkv.run(`revert --at ${at.toJSON()} ${keys}`);
+      assertEquals([code, await kv.count({ prefix: "-o" })], [4, 1], err);
+      await passedMoment(kv);
+      await kv.put("-o2", "newer");
+      const line = /dkv (revert .*--until.*)/.exec(err)![1]!;
+      await dkv.prints(line, "1 key reverted; 1 of them deleted\n");
+      assertEquals(await keysOf(kv, "-o"), ["-o2"]);
+      await kv.delete("-o2");
+    }
+  },
+});
