@@ -17,6 +17,13 @@
  * @module
  */
 
+import type { Steps } from "../../base/resources/scheduler.ts";
+import type {
+  EntryRules,
+  PropertyPath,
+  RecordFields,
+} from "./record_fields.ts";
+
 /** A missing field: the number of its path, and the position of its name in that path. */
 export type Gap = readonly [path: number, depth: number];
 
@@ -39,6 +46,34 @@ export function versionOfKind(kind: string): number {
   return parseInt(kind.slice(0, VERSION_DIGITS), 16);
 }
 
+export function gapsOfKind(kind: string): Gap[] {
+  return Array.from(
+    kind.slice(VERSION_DIGITS).matchAll(/(\d+)\.(\d+),/g),
+    ([, path, depth]) => [Number(path), Number(depth)],
+  );
+}
+
 export function hasGaps(kind: string): boolean {
   return kind[VERSION_DIGITS] !== END;
+}
+
+/** All paths of an index, in the order in which gaps number them. */
+export function gapPathsOf({ paths, conditions }: EntryRules): PropertyPath[] {
+  return [...paths, ...conditions.map(({ path }) => path)];
+}
+
+/**
+ * The gaps of a parsed record. None if a stored value fails a condition: no default can then bring
+ * the record into the index.
+ */
+export function* gapsOf(record: RecordFields, rules: EntryRules): Steps<Gap[]> {
+  const gaps: Gap[] = [];
+  for (const [at, path] of gapPathsOf(rules).entries()) {
+    const depths = yield* record.gapsAt(path);
+    for (const depth of depths) gaps.push([at, depth]);
+    const condition = rules.conditions[at - rules.paths.length];
+    if (condition === undefined || depths.length > 0) continue;
+    if (!(yield* record.meets(condition))) return [];
+  }
+  return gaps;
 }

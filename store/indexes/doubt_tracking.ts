@@ -91,7 +91,7 @@ export class DoubtTracking {
     }
   }
 
-  /** While two releases run, the mark stays with the newer release. */
+  /** While two releases run, the mark stays with the one that proves it, or else the newer one. */
   #saveMark(
     found: FoundIndex,
     { mark, revision }: { mark: CheckMark; revision: number },
@@ -100,7 +100,8 @@ export class DoubtTracking {
     const key = markKeyOf(found), record = mvcc.find(key);
     const old = record && decodeMark(mvcc.valueAt(record.position));
     const isNewer = old === undefined ||
-      (mark.upgrades - old.upgrades || mark.revision - old.revision) > 0;
+      (Number(mark.isProved ?? false) - Number(old.isProved ?? false) ||
+          mark.upgrades - old.upgrades || mark.revision - old.revision) > 0;
     if (isNewer) writer.put(key, encode(writeCheckMark, mark), revision);
   }
 

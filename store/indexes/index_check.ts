@@ -2,9 +2,9 @@
  * Decides which doubtful records (`doubts.ts`) a client still has to check. A request says what its
  * client has checked, as an `IndexCheck` (`proto/kvstore.proto`).
  *
- * An upgrade has a number and never changes, so one client's check of the older versions holds for
- * all clients. The store keeps that check as a "mark", for each index and tenant. A schema has no
- * identity, so each process checks the gaps itself.
+ * An upgrade has a number and never changes, so what the upgrades alone prove about the older
+ * versions holds for all clients. The store keeps that proof as a "mark", for each index and
+ * tenant. A schema has no identity, so each process checks the gaps itself.
  *
  * @module
  */
@@ -87,6 +87,8 @@ export class CheckedRecords {
   #readMark(): number {
     const value = this.#state.readMark();
     const mark = value && decodeMark(value);
-    return mark?.upgrades === this.#check.upgrades ? mark.revision : 0;
+    const { upgrades, needsProof } = this.#check;
+    if (mark?.upgrades !== upgrades) return 0;
+    return mark.isProved || !needsProof ? mark.revision : 0;
   }
 }

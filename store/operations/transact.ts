@@ -23,8 +23,10 @@ import {
 import type { Footprint } from "../users/footprint.ts";
 import type { Execution } from "../transactions/execution.ts";
 import { isSteps } from "../budgets/maybe_steps.ts";
+import { KINDS_PASSED_MAX } from "../indexes/index_check.ts";
 import { isUnchanged } from "../reads/index_query.ts";
 import type { ErrorResult, OperationResult } from "../result.ts";
+import { checkIndexCheck } from "./change_indexes.ts";
 import type { OperationDefinition, PreparedChange } from "./definition.ts";
 import { refuseWriteId } from "../validate.ts";
 import { refusalOfQuery } from "./query.ts";
@@ -124,6 +126,14 @@ function* areAllTrue(
     } else holds = isTrue(compare, mvcc.find(compare.key), execution);
     if (!holds) return false;
   }
+  // Unchanged entries prove nothing about a new record that a read would index differently.
+  for (const { queried } of compares) {
+    if (queried?.check === undefined) continue;
+    if (meter(KINDS_PASSED_MAX * WORK.lookup)) yield;
+    const { range: { index }, check } = queried;
+    const error = execution.checkRequired([{ ...index, check }]);
+    if (error !== null) return error;
+  }
   return true;
 }
 
@@ -183,7 +193,10 @@ function checkBranches(
   checkLength("compares", compares, max);
   checkLength("then", then, max);
   checkLength("else", otherwise, max);
-  compares.forEach(checkCompare);
+  for (const compare of compares) {
+    checkCompare(compare);
+    if (compare.queried?.check) checkIndexCheck(compare.queried.check);
+  }
   const left = max - Math.max(compares.length, then.length, otherwise.length);
   let total = compares.length + then.length + otherwise.length;
   // Allows only one cron expression. Checking one can take a millisecond, and the node can't pause

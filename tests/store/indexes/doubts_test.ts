@@ -265,6 +265,42 @@ Deno.test("doubts: a mark holds for one tenant, one number of upgrades, and from
   assertEquals(world.listed(index, check), [`a/m/2 ${kindOf(0, [])}`]);
 });
 
+Deno.test("doubts: a client that needs a proof ignores other marks, which never replace a proof", () => {
+  const world = worldWithOlderRecords(), index = indexOf("a/");
+  const check = { ...NO_CHECK, upgrades: 1, needsProof: true };
+  const note = (revision: number, isProved?: true) =>
+    world.apply({ type: "noteCheck", index, upgrades: 1, revision, isProved });
+  const unchecked = () => world.listed(index, check).length;
+  const first = world.store.revision;
+  world.apply(put("a/m/2", '{"on":false}'));
+  note(world.store.revision);
+  assertEquals(unchecked(), 2);
+  assertEquals(world.putChecked(index, check), "INDEX_UNCHECKED");
+  note(first, true);
+  assertEquals(unchecked(), 1);
+  note(world.store.revision);
+  assertEquals(unchecked(), 1);
+  note(world.store.revision, true);
+  assertEquals(world.putChecked(index, check), "ok");
+});
+
+Deno.test("doubts: a comparison with a check refuses a write while a doubt is unchecked", () => {
+  const world = worldWithOlderRecords();
+  const commit = (count: number, check?: IndexCheck) => {
+    const range = { index: indexOf("a/"), equals: [] };
+    const { revision } = world.store, all = { cursor: "", last: "" };
+    const queried = { range, reverse: false, ...all, count, revision, check };
+    const compares = [{ key: "", relation: "equal", queried } as const];
+    const then = [put("closed", "")];
+    return world.apply({ type: "transact", compares, then, else: [] });
+  };
+  const check = { ...NO_CHECK, upgrades: 1 }, { revision } = world.store;
+  assertEquals(commit(0, check), "INDEX_UNCHECKED");
+  assertEquals([commit(1, check), world.store.revision], ["ok", revision]);
+  assertEquals(commit(0, { ...check, revisions: [revision] }), "ok");
+  assertEquals([commit(0), world.store.revision], ["ok", revision + 2]);
+});
+
 Deno.test("doubts: a tenant can't make all tenants track more versions", () => {
   const world = worldWithOlderRecords(), index = indexOf("a/");
   world.apply({ type: "noteCheck", index, upgrades: 2, revision: 0 });
