@@ -38,7 +38,7 @@ export interface ErrorResult {
   readonly advice?: string | undefined;
   /** Has `otherKey` whether or not the caller may read that key. */
   readonly violation?: IndexViolation | undefined;
-  /** Set by the service if the session of the write has this error as its result. */
+  /** Set by the service, or by a final `refuse`, if the write's session keeps this error. */
   readonly isStored?: boolean | undefined;
   /** See {@linkcode ForeignKeyError.position}. */
   readonly foreignPosition?: number | undefined;

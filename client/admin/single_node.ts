@@ -9,7 +9,10 @@
  */
 
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
-import { USERS_LOG_IN } from "../../proto/generated/kvstore_client.ts";
+import {
+  USERS_LOG_IN,
+  USERS_LOG_OUT,
+} from "../../proto/generated/kvstore_client.ts";
 import type { Client } from "../client.ts";
 import { Databases } from "../databases/databases.ts";
 import type { CallLimits } from "../transport/channel.ts";
@@ -55,7 +58,8 @@ export class SingleNode {
     this.#token = token;
     this.#connections = new Connections([url], { token, followMembers: false });
     this.#connections.readOnce = (attempt) => attempt();
-    const endpoints = new Endpoints(this.#connections);
+    // Calls that name no database go to the user's own, which may have been deleted.
+    const endpoints = new Endpoints(this.#connections, "default");
     this.cluster = new ClusterAdmin(endpoints);
     this.databases = new Databases(endpoints);
   }
@@ -71,12 +75,18 @@ export class SingleNode {
     return (await this.#endpoint().call(call, {})).token;
   }
 
+  /** Makes all nodes refuse the token from now on. It has one attempt, and can be repeated. */
+  async logOut(): Promise<void> {
+    const call = callOf(USERS_LOG_OUT, {});
+    await this.#endpoint("default").call(call, { timeoutMs: TIMEOUT_MS });
+  }
+
   /**
-   * The client for a database, by default for the user's own. Ask for it before each use: a client
-   * never changes its cluster or database, but a page stays open while they are restored or created
-   * again. So this asks the node for both ids, and replaces a client that has other ids.
+   * The client for a database. Ask for it before each use: a client never changes its cluster or
+   * database, but a page stays open while they are restored or created again. So this asks the node
+   * for both ids, and replaces a client that has other ids.
    */
-  client(database = ""): Promise<Client> {
+  client(database = "default"): Promise<Client> {
     const connecting = this.#connecting.get(database) ??
       this.#connect(database).finally(() => this.#connecting.delete(database));
     this.#connecting.set(database, connecting);

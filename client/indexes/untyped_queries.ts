@@ -26,7 +26,7 @@ import {
 } from "../operations/index_query.ts";
 import { type Page, PAGE_LIMIT } from "../keys/list.ts";
 import { GET_OPTIONS, type GetOptions } from "../operations/operation.ts";
-import { deleteMatches } from "./query_delete.ts";
+import { deleteMatches, type QueryDeleteProgress } from "./query_delete.ts";
 import type { Requests } from "../keys/requests.ts";
 import type { Entry } from "../calls/result.ts";
 import { type ListIterator, listIterator } from "../calls/list_iterator.ts";
@@ -158,13 +158,14 @@ export class IndexQueries {
    */
   async delete(
     index: IndexDefinition,
-    options: IndexFilter & CallOptions,
+    given: IndexFilter & CallOptions & QueryDeleteProgress,
   ): Promise<QueryDeleteResult> {
-    checkOptions(options, { ...CALL_OPTIONS, ...FILTER });
+    checkOptions(given, { ...CALL_OPTIONS, ...FILTER, onProgress: "callback" });
+    const { onProgress, ...options } = given;
     checkDefined(options);
     const query = queryOf(index, options);
     checkHasFilter(query);
-    return await deleteMatches(this.#requests, query);
+    return await deleteMatches(this.#requests, query, { onProgress });
   }
 }
 

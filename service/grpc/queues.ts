@@ -82,12 +82,14 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
         ? []
         : yield* schedulesOf(queue, views);
       const { queues, timeline } = views;
+      const ownSettings = queues.ownSettings(queue);
       return {
         status: queues.status(queue, timeline.wallMs),
         listeners: request.skipListeners ? [] : queues.listeners(queue),
         schedules,
         settings: queues.settings(queue),
-        ownDefaults: queues.ownSettings(queue).defaults ?? undefined,
+        ownDefaults: ownSettings.defaults ?? undefined,
+        ownSettings,
         sequence: queues.sequence,
         backlogs: request.skipBacklogs
           ? []

@@ -30,6 +30,10 @@ export const USERS: HandlersOf<typeof api.USERS_METHODS, Context> = {
     return { token: (await admin.authentication.logIn(login)).token };
   },
 
+  async LogOut(_request, { admin }, options) {
+    await admin.logOut(options);
+  },
+
   async ChangeUsers(request, { admin, isSecure }, options) {
     if (request.type === "addTokenUser") {
       return await addTokenUser(request, admin, options);

@@ -21,6 +21,8 @@ export const REFUSE: CommandDefinition<Refuse, "done"> = {
 
   footprint: () => ({ type: "administer", action: "send refuse" }),
 
-  apply: ({ code, message }) =>
-    errorResult(isErrorCode(code) ? code : "MALFORMED", message),
+  apply({ code, message, isFinal }) {
+    const error = errorResult(isErrorCode(code) ? code : "MALFORMED", message);
+    return isFinal ? { ...error, isStored: true } : error;
+  },
 };

@@ -201,10 +201,14 @@ export class QueueReader {
     const readySinceMs = (group ?? index)?.readySinceMs ?? Infinity;
     const isDeclared = index &&
       this.#index.heads.declarationOf(index) !== undefined;
+    const declaration = declarationOf(queue);
+    const isPauseInherited = declaration !== null &&
+      this.ownSettings(declaration).isPaused;
     return {
       queue,
       ...group ? { ...group.counts, tenants: group.tenants } : countsOf(index),
       ...isDeclared && { isDeclared },
+      ...isPauseInherited && { isPauseInherited },
       ageMs: Math.max(0, Math.round(nowMs - readySinceMs)),
       isPaused: this.settings(queue).isPaused,
       listeners: this.#keys.count(listeners, 0),

@@ -348,7 +348,7 @@ export class Sessions {
     // of replicas, such as on a node that has just left: the client's node then chooses other
     // hosts.
     const isReplanned = result.type === "error" &&
-      result.code === "MEMBERSHIP_REFUSED";
+      result.code === "MEMBERSHIP_REFUSED" && !result.isStored;
     if (writeId.isStep || isReplanned) return;
     let session = this.#cache.findTouched(client);
     if (session === undefined) {

@@ -16,6 +16,7 @@ import { type Caller, isUnverified } from "./caller.ts";
 
 import { entryRange } from "../../proto/formats/denokv_keys.ts";
 import { DkvError, unreachable } from "../../base/errors.ts";
+import { isRevoked, withRevoked } from "./logins.ts";
 import { Privileges } from "./privileges.ts";
 import { type ErrorResult, errorResult, type Result } from "../result.ts";
 import {
@@ -210,6 +211,10 @@ export class Users {
         `User ${name} has been deleted, or has a new password`,
       );
     }
+    if (caller.id !== undefined && isRevoked(caller.id, user.revokedLogins)) {
+      const text = `This login of user ${name} has been logged out`;
+      return errorResult("AUTH_TOKEN_INVALID", text);
+    }
     if (credential === 0 && user.databaseAccess !== undefined) {
       const { database } = user.databaseAccess;
       return errorResult(
@@ -286,8 +291,9 @@ export class Users {
       const hasSecret = user.password !== "" ||
         user.databaseAccess !== undefined;
       const credential = hasSecret ? this.revision + 1 : 0;
-      if (known === undefined) this.#putUser(name, { ...user, credential });
-      else if (name === ROOT_USER && known.password === "" && hasSecret) {
+      if (known === undefined) {
+        this.#putUser(name, withCredential(user, credential));
+      } else if (name === ROOT_USER && known.password === "" && hasSecret) {
         this.#putUser(name, { ...known, password: user.password, credential });
       }
     }
@@ -351,7 +357,8 @@ export class Users {
       case "setPassword":
       case "deleteUser":
       case "grantRole":
-      case "revokeRole": {
+      case "revokeRole":
+      case "revokeLogin": {
         const user = this.#users.get(change.user);
         if (user === undefined) {
           return errorResult(
@@ -455,7 +462,9 @@ export class Users {
   }
 
   #changeUser(
-    change: ChangeOf<"setPassword" | "deleteUser" | "grantRole" | "revokeRole">,
+    change: ChangeOf<
+      "setPassword" | "deleteUser" | "grantRole" | "revokeRole" | "revokeLogin"
+    >,
     user: User,
   ): Result {
     const { user: name } = change;
@@ -465,9 +474,8 @@ export class Users {
           name,
           this.mayGetPassword(name)
             ? {
-              ...user,
+              ...withCredential(user, this.revision + 1),
               password: change.password,
-              credential: this.revision + 1,
             }
             : user,
         );
@@ -498,6 +506,12 @@ export class Users {
           );
         }
         return this.#putUser(name, without(user, change.role));
+      case "revokeLogin":
+        if (isRevoked(change.id, user.revokedLogins)) return DONE;
+        return this.#putUser(name, {
+          ...user,
+          revokedLogins: withRevoked(change.id, user.revokedLogins),
+        });
     }
   }
 
@@ -612,6 +626,14 @@ function protection(change: UserChange): string | null {
 
 function unknownRole(role: string): ErrorResult {
   return errorResult("ROLE_NOT_FOUND", `Role not found: ${role}`);
+}
+
+/** A new credential ends all logins, so the user needs no list of those that were logged out. */
+function withCredential(
+  { revokedLogins: _, ...user }: User,
+  credential: number,
+): User {
+  return { ...user, credential };
 }
 
 function without(user: User, role: string): User {

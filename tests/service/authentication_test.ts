@@ -13,6 +13,7 @@ import {
   createAccessToken,
 } from "../../service/authentication.ts";
 import { PasswordHasher } from "../../service/passwords.ts";
+import { REVOKED_LOGINS_MAX } from "../../store/users/logins.ts";
 import { Users } from "../../store/users/users.ts";
 import { NOBODY } from "../../base/tls/subject.ts";
 
@@ -29,6 +30,7 @@ async function start() {
       users: () => users,
       passwords,
       audit: () => {},
+      hasLoginIds: () => true,
       catchUp: () => Promise.resolve(),
       wallMs: () => Date.now() + clock.aheadMs,
     });
@@ -39,7 +41,7 @@ Deno.test("authentication: a token is valid until it expires, and only with its 
   const { authentication } = await start();
   const login = { name: "ann", password: "right" };
   const { token } = await authentication.logIn(login);
-  const [name, credential, expiresMs, signature] = token.split(".");
+  const [name, credential, expiresMs, , signature] = token.split(".");
   const callerOf = (token: string) =>
     authentication.callerOf({ ...NOBODY, token });
   assertEquals(callerOf(token).type, "user");
@@ -155,4 +157,38 @@ Deno.test("authentication: a token counts as revoked only if this node knows its
   users.apply({ type: "deleteUser", user: "ann" });
   assertThrows(() => check(credential), DkvError, "has been deleted");
   check(users.revision + 1);
+});
+
+Deno.test("authentication: a logout ends the renewed tokens of its login, and no other login", async () => {
+  const { authentication, newNode, users, clock } = await start();
+  const logIn = () => authentication.logIn({ name: "ann", password: "right" });
+  const [ended, other] = [await logIn(), await logIn()];
+  clock.aheadMs += LIMITS.tokenMs / 2;
+  const copies = [
+    ended.token,
+    authentication.renew({ ...NOBODY, token: ended.token }),
+    authentication.credentialsOf(ended.caller).token,
+  ];
+  const check = (token: string | undefined) => {
+    const node = newNode();
+    node.checkNotRevoked(node.callerOf({ ...NOBODY, token }));
+  };
+  copies.forEach(check);
+  const revoke = (id: number) =>
+    users.apply({ type: "revokeLogin", user: "ann", id });
+  const id = Number(ended.token.split(".")[3]);
+  revoke(id);
+  const assertEnded = () => {
+    for (const token of copies) {
+      assertThrows(() => check(token), DkvError, "logged out");
+    }
+  };
+  assertEnded();
+  check(other.token);
+
+  // A full list forgets the id, but still refuses it, and accepts a new login.
+  const later = Number((await logIn()).token.split(".")[3]);
+  for (let at = 0; at < REVOKED_LOGINS_MAX; at++) revoke(later + at);
+  assertEnded();
+  check((await logIn()).token);
 });

@@ -25,7 +25,8 @@ const PATHS = [
       ([, name]) => `/kvstore.v1.${service}/${name}`,
     )
   ),
-];
+  // After a logout, the other methods would be refused for that reason alone, so it comes last.
+].sort((a, b) => Number(a.endsWith("LogOut")) - Number(b.endsWith("LogOut")));
 
 const ROOT = protobuf.parse(PROTO).root;
 
@@ -105,6 +106,7 @@ const OPEN_METHODS = {
     "Databases/ListDatabases",
     "Cluster/Status",
     "Cluster/Top",
+    "Users/LogOut",
   ],
 };
 
