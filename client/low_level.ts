@@ -29,6 +29,7 @@ import {
 import type { BatchOperation, Requests } from "./keys/requests.ts";
 import type { Entry } from "./calls/result.ts";
 import { IndexQueries } from "./indexes/untyped_queries.ts";
+import { checkQueueOperations } from "./transactions/running_functions.ts";
 
 export type {
   IndexFilter,
@@ -37,6 +38,7 @@ export type {
 } from "./operations/index_query.ts";
 export type { GrantOptions, LeaseStatus } from "./keys/lease.ts";
 export type {
+  CancelOperation,
   DeleteOperation,
   EnqueueOperation,
   GetOperation,
@@ -101,6 +103,7 @@ export class LowLevel {
     options: CallOptions = {},
   ): Promise<TransactResult> {
     checkTransaction(transaction);
+    checkQueueOperations(this.#requests.shards, transaction);
     checkOptions(options, CALL_OPTIONS);
     return await withoutEmptyRanges(
       transaction,

@@ -118,7 +118,7 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
       run: (adapter: DBTransactionAdapter) => Promise<Result>,
     ): Promise<Result> {
       const database = await open();
-      await database.untilIndexed();
+      await database.call(() => database.untilIndexed());
       let restore: (() => void) | undefined;
       let deletion: Deletion | undefined;
       const runOnce = async (tx: Tx) => {
@@ -135,9 +135,11 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
         deletion = attempt.deletionFrom(users, defaultFindManyLimit);
         return result;
       };
-      return await new Batches(database).run(
-        () => database.transaction(runOnce),
-        () => deletion,
+      return await database.call(() =>
+        new Batches(database).run(
+          () => database.transaction(runOnce),
+          () => deletion,
+        )
       );
     }
     const outside = adapterIn();
@@ -283,8 +285,10 @@ class Statements implements CustomAdapter {
   }
 
   async findOne<T>({ model, where }: Call<"findOne">): Promise<T | null> {
-    const table = (await this.#open()).table(model);
-    const [row = null] = await table.find(where, { tx: this.#tx, limit: 1 });
+    const [row = null] = await this.#call(
+      model,
+      (table) => table.find(where, { tx: this.#tx, limit: 1 }),
+    );
     return row as T | null;
   }
 
@@ -292,12 +296,13 @@ class Statements implements CustomAdapter {
     const { model, modelKey = model, where = [], sortBy, select = [] } = call;
     const columnOf = (field: string) =>
       this.#helpers.getFieldName({ model: modelKey, field });
-    const rows = await (await this.#open()).table(model).find(where, {
-      tx: this.#tx,
-      limit: Number(call.limit),
-      offset: Number(call.offset ?? 0),
-      sortBy: sortBy && { ...sortBy, field: columnOf(sortBy.field) },
-    });
+    const rows = await this.#call(model, (table) =>
+      table.find(where, {
+        tx: this.#tx,
+        limit: Number(call.limit),
+        offset: Number(call.offset ?? 0),
+        sortBy: sortBy && { ...sortBy, field: columnOf(sortBy.field) },
+      }));
     if (select.length === 0) return rows as T[];
     const columns = select.map(columnOf);
     return rows.map((row) =>
@@ -306,7 +311,7 @@ class Statements implements CustomAdapter {
   }
 
   async count({ model, where = [] }: Call<"count">): Promise<number> {
-    return await (await this.#open()).table(model).count(where, this.#tx);
+    return await this.#call(model, (table) => table.count(where, this.#tx));
   }
 
   async create<T>({ model, data }: Call<"create">): Promise<T> {
@@ -374,30 +379,43 @@ class Statements implements CustomAdapter {
     const write = () =>
       this.#write(model, (table, tx) => table.delete(where, { tx, limit }));
     if (this.#tx !== undefined) return await write();
-    const database = await this.#open();
-    const deletion = { table: database.table(model), where, limit };
-    return await new Batches(database).run(write, () => deletion);
+    return await this.#call(
+      model,
+      (table, database) =>
+        new Batches(database).run(write, () => ({ table, where, limit })),
+    );
   }
 
-  async #write<Result>(
+  #write<Result>(
     model: string,
     write: (table: Table, tx: Tx) => Promise<Result>,
   ): Promise<Result> {
-    const database = await this.#open();
-    const table = database.table(model);
-    return await database.transaction((tx) => write(table, tx), this.#tx);
+    return this.#call(
+      model,
+      (table, database) =>
+        database.transaction((tx) => write(table, tx), this.#tx),
+    );
   }
 
-  async #writeMany(
+  #writeMany(
     { model, where = [] }: { model: string; where: Filter | undefined },
     changeOf: (table: Table) => RowChange,
   ): Promise<number> {
+    return this.#call(model, async (table, database) => {
+      const change = changeOf(table);
+      if (this.#tx === undefined) {
+        return await new Batches(database).change({ table, where }, change);
+      }
+      const write = (tx: Tx) => change.apply(where, tx);
+      return (await database.transaction(write, this.#tx)).length;
+    });
+  }
+
+  async #call<Result>(
+    model: string,
+    body: (table: Table, database: Database) => Promise<Result>,
+  ): Promise<Result> {
     const database = await this.#open();
-    const table = database.table(model), change = changeOf(table);
-    if (this.#tx === undefined) {
-      return await new Batches(database).change({ table, where }, change);
-    }
-    const write = (tx: Tx) => change.apply(where, tx);
-    return (await database.transaction(write, this.#tx)).length;
+    return await database.call(() => body(database.table(model), database));
   }
 }

@@ -35,6 +35,11 @@ export class Database {
     return this.#tables.get(name)!;
   }
 
+  /** Runs a call of the adapter, which may come from the function of a program's transaction. */
+  call<Result>(body: () => Result): Result {
+    return this.#keys.outsideTransaction(body);
+  }
+
   /**
    * Tries once to create all indexes. A transaction that finds an index missing runs again, so the
    * first sign-up would otherwise repeat its hooks.
