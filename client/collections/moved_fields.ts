@@ -126,8 +126,8 @@ function fieldIdAt(root: unknown, path: Path): string | null {
   return jsonOf([path.at(-1), partAt(root, path)]);
 }
 
-/** Null for a value that no write could store at a new path. */
-function jsonOf(value: unknown): string | null {
+/** Null for a value that no write could store at a new path. @internal */
+export function jsonOf(value: unknown): string | null {
   try {
     return encodeExtendedJson(value);
   } catch (error) {

@@ -233,11 +233,51 @@ export const USES: Record<
       await rejects(records.update("1", (old) => old), INVALID);
       await records.raw.put("1", '{"colour":"red","note":"a"}');
       const read = await records.get("1");
-      const { value } = await records.put("1", { colour: "red", note: "a" });
+      const { value } = await records.put("1", read);
       deepStrictEqual([read, Object(read).note], [value, "a"]);
       await records.put("1", { note: "" });
       equal((await records.raw.get("1"))?.text(), "{}");
     },
+
+  "each way to put or enqueue refuses a field that the schema strips": async (
+    kv,
+    { event },
+  ) => {
+    const events = kv.collection("event/", event);
+    const jobs = kv.queue("jobs", event, { result: event });
+    const value = { ...eventOf(1), cuont: 2n };
+    const result = await event["~standard"].validate({ ...value });
+    if (result.issues || "cuont" in Object(result.value)) return;
+    const writes = [
+      () => events.put("1", value),
+      () => events.put("1", value, { modRevision: 1, dropUnknownFields: true }),
+      () => events.putIfAbsent("1", value),
+      () => events.update("1", () => value),
+      () => kv.transaction((tx) => void events.in(tx).put("1", value)),
+      () => kv.transaction((tx) => events.in(tx).putIfAbsent("1", value)),
+      () => jobs.enqueue(value),
+      () => jobs.schedule("daily", value, { everyMs: 1e12 }),
+      async () => await kv.atomic().enqueue(jobs, value).commit(),
+      () => kv.transaction((tx) => tx.enqueue(jobs, value)),
+    ];
+    for (const write of writes) {
+      await rejects(write, { ...INVALID, message: /cuont: .*strips/ });
+    }
+    deepStrictEqual(
+      [
+        await events.count(),
+        (await jobs.status()).ready,
+        await jobs.schedules(),
+      ],
+      [0, 0, []],
+    );
+
+    // A refused result would repeat a job that is done.
+    const listener = await jobs.listen(() => value);
+    const id = await jobs.enqueue(eventOf(2), { backoffMs: [] });
+    deepStrictEqual((await jobs.result(id)).result, eventOf(1));
+    await listener.stop();
+  },
 
   "a value with a version is refused before the schema can strip it": async (
     kv,

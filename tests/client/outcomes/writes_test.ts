@@ -47,10 +47,11 @@ const EXEMPT: Record<string, Record<string, string>> = {
   },
   "only adds to a commit, which has a scenario": {
     Atomic:
-      "check guard put delete deleteRange increment min max append rename enqueue",
+      "check guard put delete deleteRange increment min max append rename enqueue cancel",
     AtomicOperation: "check mutate sum min max set delete enqueue",
     CollectionTx: "put putIfAbsent update delete deleteMany deleteRange",
-    Tx: "put putIfAbsent increment delete deleteMany deleteRange enqueue guard",
+    Tx:
+      "put putIfAbsent increment delete deleteMany deleteRange enqueue cancel guard",
   },
   "makes one write that has a scenario, and passes on its outcome": {
     DkvSaver: "put putWrites deleteThread",
