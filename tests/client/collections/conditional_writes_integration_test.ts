@@ -160,7 +160,7 @@ async function checkOvertakenUpdate(pages: Pages): Promise<void> {
   let calls = 0;
   const outcome = await pages.update("a", async (old) => {
     calls++;
-    await pages.put("a", { title: "theirs" });
+    await pages.raw.put("a", '{"title":"theirs"}');
     return old!;
   }, { modRevision: raced.revision });
   assertEquals([outcome, calls], [REFUSED, 1]);

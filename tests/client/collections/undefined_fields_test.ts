@@ -51,7 +51,6 @@ Deno.test("undefined fields: a default may fill a field in which nothing is lost
   const fresh = { ...ORDER, status: "new" };
   const { status: _, ...older } = ORDER, { note: __, ...noteless } = ORDER;
   const cases: [object, object, object][] = [
-    [ORDER, { note: undefined }, noteless],
     [ORDER, { status: "new" }, fresh],
     [fresh, { status: undefined }, fresh],
     [older, { status: undefined }, fresh],
@@ -62,6 +61,7 @@ Deno.test("undefined fields: a default may fill a field in which nothing is lost
       assertEquals(await rewrite(Order, setting(fields, stored)), expected);
     }
   }
+  assertEquals(await migrate(Order, setting({ note: undefined })), noteless);
   const broken = { ...ORDER, status: 7 };
   assertEquals(
     await migrate(Order, setting({ status: undefined }, broken)),

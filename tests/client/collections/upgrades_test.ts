@@ -208,7 +208,7 @@ Deno.test("upgrades: updates and migrations store the upgraded record, with its 
   );
 });
 
-Deno.test("migrate: a field that the function leaves out is gone, and a copied field stays", async () => {
+Deno.test("migrate: a field that the function sets to undefined is gone, and a copied field stays", async () => {
   const schema = z.object({
     n: z.number(),
     home: z.object({}),
@@ -216,9 +216,9 @@ Deno.test("migrate: a field that the function leaves out is gone, and a copied f
   });
   const legs = [{ id: 1, gate: "A" }, { id: 2, gate: "B" }];
   const changes = [
-    { home: { b: 2 } },
-    { legs: [{ id: 1 }, { id: 2 }] },
-    { legs: [{ id: 2 }, legs[0]] },
+    { home: { a: undefined, b: 2 } },
+    { legs: legs.map((leg) => ({ ...leg, gate: undefined })) },
+    { legs: [{ id: 2, gate: undefined }, legs[0]] },
     { legs: legs.toReversed() },
     { extra: undefined },
   ];
