@@ -20,7 +20,7 @@ import { jsonOf } from "./moved_fields.ts";
 import { snapshotOf } from "./snapshot.ts";
 import type { OldVersions } from "./unknown_fields.ts";
 
-/** The paths of the parts that are `undefined`, in a value of any depth, or with a cycle. @internal */
+/** The paths of the `undefined` parts of a value, which may be deep or cyclic. @internal */
 export function undefinedParts(value: unknown): Path[] {
   if (value === undefined) return [[]];
   const found: Path[] = [];

@@ -205,9 +205,7 @@ clientSteps("random filters and totals", {
         await send(tx as unknown as Client, own);
         const answer = await answerOf(collection.in(tx), question);
         if (++runs === 1) {
-          await kv.outsideTransaction(() =>
-            kv.transaction((tx) => send(tx as unknown as Client, others))
-          );
+          await kv.transaction((tx) => send(tx as unknown as Client, others));
         }
         tx.put("result", "");
         return answer;

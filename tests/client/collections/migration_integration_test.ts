@@ -121,24 +121,23 @@ clientSteps("values", {
     assertEquals(await storedTexts(kv), ['{"logins":2}']);
   },
 
-  "updates and migrations refuse a misspelled field, and a put strips it":
-    async (kv) => {
-      const users = kv.collection("user/", User);
-      const misspell = () => ({ logins: 1, plna: "paid" });
-      await users.put("a", misspell());
-      for (const key of ["a", "new"]) {
-        await rejectsWith("VALUE_INVALID", users.update(key, misspell));
-        await rejectsWith(
-          "VALUE_INVALID",
-          kv.transaction((tx) => users.in(tx).update(key, misspell)),
-        );
-      }
-      await putAll(kv, { invalid: "{}" });
-      const skipped: string[] = [];
-      await users.migrate(misspell, { onError: skipInto(skipped) });
-      assertEquals(skipped, ["a", "invalid"]);
-      assertEquals(await storedTexts(kv), ['{"logins":1,"plan":"free"}', "{}"]);
-    },
+  "updates and migrations refuse a misspelled field": async (kv) => {
+    const users = kv.collection("user/", User);
+    const misspell = () => ({ logins: 1, plna: "paid" });
+    await users.put("a", { logins: 1 });
+    for (const key of ["a", "new"]) {
+      await rejectsWith("VALUE_INVALID", users.update(key, misspell));
+      await rejectsWith(
+        "VALUE_INVALID",
+        kv.transaction((tx) => users.in(tx).update(key, misspell)),
+      );
+    }
+    await putAll(kv, { invalid: "{}" });
+    const skipped: string[] = [];
+    await users.migrate(misspell, { onError: skipInto(skipped) });
+    assertEquals(skipped, ["a", "invalid"]);
+    assertEquals(await storedTexts(kv), ['{"logins":1,"plan":"free"}', "{}"]);
+  },
 
   "migrate stores defaults once, and keeps TTLs and unknown fields": async (
     kv,
@@ -366,7 +365,7 @@ clientSteps("values", {
         id: z.number().default(() => nextId++),
         at: z.date(),
       });
-      const job = { at: new Date(0), secret: "" };
+      const job = { at: new Date(0) };
       for (const schema of [Job, Job.refine(() => Promise.resolve(true))]) {
         const queue = kv.queue(`jobs-${nextId}`, schema);
         await kv.atomic().put("a", "").enqueue(queue, job, { id: "first" }).put(

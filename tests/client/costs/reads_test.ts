@@ -37,12 +37,12 @@ const EXEMPT: Record<string, Record<string, string>> = {
   },
   "only adds to a commit": {
     Atomic:
-      "check guard put delete deleteRange increment min max append rename enqueue",
+      "check guard put delete deleteRange increment min max append rename enqueue cancel",
     AtomicOperation: "check mutate sum min max set delete enqueue",
     CollectionTx: "put delete deleteMany deleteRange",
     HandlerAtomic: "complete",
     HandlerTx: "complete",
-    Tx: "put delete deleteMany increment enqueue guard",
+    Tx: "put delete deleteMany increment enqueue cancel guard",
   },
   "reads only what it changes or checks, and tests/costs/ limits that work": {
     Admin: "clear compact compactAll",

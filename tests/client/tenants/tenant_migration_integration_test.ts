@@ -172,7 +172,7 @@ clientSteps("tenant migrations", {
         tenants.map((tenant) => `${tenant}/ticket/1`),
       );
       await tickets.migrate<{ title: string }>(
-        ({ title }) => ({ subject: title }),
+        ({ title }) => ({ subject: title, title: undefined }),
       );
       assertEquals(await countValues(kv), {
         '{"subject":"Printer","rank":3}': 10,
