@@ -46,6 +46,21 @@ assert.equal((await api.getSession({ headers })).user.name, "Ann");
 await api.signOut({ headers });
 assert.equal(await api.getSession({ headers }), null);
 
+// The adapter gets no `tx` from a program's transaction, and needs none.
+await client.transaction(async () => {
+  const { user } = await api.signUpEmail({
+    body: { ...body, email: "bob@example.com" },
+  });
+  const model = "session", where = [{ field: "userId", value: user.id }];
+  assert.equal((await adapter.findMany({ model, where })).length, 1);
+  assert.equal(await adapter.deleteMany({ model, where }), 1);
+  await adapter.delete({
+    model: "user",
+    where: [{ field: "id", value: user.id }],
+  });
+  assert.equal(await adapter.count({ model: "user" }), 1);
+});
+
 // A sort finds a row once, although its field becomes null, or gets a value, after each query.
 const row = { id: "a", identifier: null };
 const flip = () => {

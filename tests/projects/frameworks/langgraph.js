@@ -42,4 +42,14 @@ assert.deepEqual(history.map(({ next }) => next), [[], ["review"], ["draft"], [
 
 await new DkvSaver({ client }).deleteThread("1");
 assert.deepEqual((await newGraph().getState(thread)).values, {});
+
+// The saver gets no `tx` from a program's transaction, and needs none.
+await client.transaction(async () => {
+  const inner = { configurable: { thread_id: "2" } };
+  await newGraph().invoke({}, inner);
+  assert.equal(
+    (await Array.fromAsync(newGraph().getStateHistory(inner))).length,
+    3,
+  );
+});
 console.log("done");
