@@ -2,10 +2,13 @@
 
 import { assertEquals, assertLess, assertMatch } from "@std/assert";
 import { z } from "zod";
-import type { Client } from "../../../client/client.ts";
+import type { Client, StandardSchema, Tx } from "../../../client/client.ts";
 import { History } from "../../../client/history.ts";
+import { requestsOf } from "../../../client/key_reader.ts";
 import { Requests } from "../../../client/keys/requests.ts";
-import { eventually } from "../../harness/cluster.ts";
+import { toIndex } from "../../../client/operations/index_query.ts";
+import { INDEXES_NOTE_CHECK } from "../../../proto/generated/kvstore_client.ts";
+import { eventually, ONE_NODE } from "../../harness/cluster.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import {
   asUserOf,
@@ -52,6 +55,38 @@ async function checksOf(run: () => Promise<unknown>): Promise<number> {
   }
   return checks;
 }
+
+/** Stores a mark over a stale record, as a client of dkv 0.5.0 does that can't read the record. */
+async function assertIgnoresMark(kv: Client): Promise<void> {
+  const definition = {
+    prefix: "old/",
+    name: "email",
+    fields: ["email"],
+    unique: true,
+  };
+  const { revision } = await kv.put("old/ann", '{"email":"ANN"}');
+  await kv.indexes.create(definition);
+  const requests = requestsOf(kv), index = toIndex(definition, requests.prefix);
+  await requests.ownerOfIndex(index)
+    .write(INDEXES_NOTE_CHECK, { index, upgrades: 1, revision }, {});
+  const options = {
+    upgrades: [countedUpgrade()],
+    indexes: { email: UNIQUE.email },
+  };
+  const users = () => kv.collection("old/", User.extend({}), options);
+  await rejectsWith("INDEX_STALE", users().by("email").count());
+  await rejectsWith("INDEX_STALE", users().put("bob", { email: "ann" }));
+  await users().migrate();
+  await kv.transaction(async (tx) => {
+    const count = await users().in(tx).by("email").count();
+    await users().in(tx).put("bob", { email: `bob${count}` });
+  });
+  assertEquals(await users().get("bob"), { email: "bob1" });
+}
+
+clientSteps("stale indexes before the upgrade is finalized", {
+  "a mark without a proof counts for nothing": assertIgnoresMark,
+}, { ...ONE_NODE, hasOldVersion: true });
 
 // Indexes outlast the keys that a step deletes, so each step has a prefix of its own.
 clientSteps("stale indexes", {
@@ -152,6 +187,151 @@ clientSteps("stale indexes", {
       await oldRelease;
     }
     assertEquals(await users.get("burst"), { email: "burst29" });
+  },
+
+  async "a mark never covers a record that only a later release can read, or fills"(
+    kv,
+  ) {
+    const lower = countedUpgrade(), indexes = { email: UNIQUE.email };
+    const dropNull = ({ email }: { email: string | null }) =>
+      email === null ? {} : { email };
+    const fail = () => Promise.reject(new Error("no connection"));
+    const Filled = z.object({ email: z.string().default("ann") });
+    const stories = [
+      ["ANN", [User.partial(), () => null!], [User, lower]],
+      ["ANN", [User.refine(() => false), lower], [User, lower]],
+      ["ANN", [User.refine(fail), lower], [User, lower]],
+      [null, [User.partial(), dropNull], [Filled, dropNull]],
+    ] as const;
+    for (const [at, [email, ...releases]] of stories.entries()) {
+      const prefix = `mark${at}/`;
+      const [first, second] = releases.map(([schema, upgrade]) =>
+        kv.collection(prefix, schema as StandardSchema<{ email: string }>, {
+          upgrades: [upgrade],
+          indexes,
+        })
+      );
+      await kv.put(`${prefix}ann`, JSON.stringify({ email }));
+      await first!.ready();
+      // The second check of the first release meets only a record that its upgrade proves.
+      await putOld(kv, prefix, 1);
+      await first!.by("email").count();
+      await rejectsWith("INDEX_STALE", second!.put("bob", { email: "ann" }));
+      await rejectsWith("INDEX_STALE", second!.by("email").count());
+    }
+  },
+
+  async "a record for which the schema has thrown is checked again"(kv) {
+    let isDown = true;
+    const schema = Plan.refine(() =>
+      isDown ? Promise.reject(new Error("no connection")) : true
+    );
+    await kv.put("thrown/1", "{}");
+    const plans = kv.collection("thrown/", schema, { indexes: { plan: {} } });
+    await plans.ready();
+    isDown = false;
+    await rejectsWith("INDEX_STALE", plans.by("plan").count());
+  },
+
+  "a mark without a proof counts for nothing": assertIgnoresMark,
+
+  async "one record doesn't vouch for a default in an array, or for a transform"(
+    kv,
+  ) {
+    const lines = z.array(z.object({ state: z.string().default("open") }));
+    await kv.put("array/1", '{"lines":[{},{"state":"open"}],"shop":"a"}');
+    await kv.put("array/2", '{"lines":[{}],"shop":"a"}');
+    const orders = kv.collection(
+      "array/",
+      z.object({ lines, shop: z.string() }),
+      {
+        indexes: { shop: { where: { "lines.state": "open" } } },
+      },
+    );
+    await rejectsWith("INDEX_STALE", orders.by("shop").count());
+    await kv.put("made/1", '{"email":"ann"}');
+    await kv.put("made/2", '{"email":"+47"}');
+    const schema = User.transform((user) =>
+      user.email.startsWith("+") ? { ...user, phone: user.email } : user
+    );
+    const users = kv.collection("made/", schema, { indexes: { phone: {} } });
+    await rejectsWith("INDEX_STALE", users.by("phone").count());
+  },
+
+  async "only a schema without a description reads each record with a gap"(kv) {
+    await putOld(kv, "slow/", 30);
+    const { validate, jsonSchema } = User["~standard"];
+    const readsWith = async (description: object) => {
+      let reads = 0;
+      const counted = (value: unknown) => (reads++, validate(value));
+      const schema = { "~standard": { ...description, validate: counted } };
+      const users = kv.collection("slow/", schema, { indexes: UNIQUE });
+      await times(3, () => users.by("phone").count());
+      assertEquals(await checksOf(() => users.by("phone").count()), 0);
+      return reads;
+    };
+    assertEquals([await readsWith({ jsonSchema }), await readsWith({})], [
+      1,
+      30,
+    ]);
+  },
+
+  async "a commit notices a record that has made its query stale"(kv, cluster) {
+    await using old = await open(cluster);
+    const options = { upgrades: [(old: object) => old], indexes: { plan: {} } };
+    const plans = kv.tenants.collection("commit/", Plan, options).of("ann");
+    const free = { equals: "free" };
+    const queries = [
+      (tx: Tx) => plans.in(tx).by("plan").count(free),
+      (tx: Tx) => plans.in(tx).by("plan").page(free),
+      (tx: Tx) => plans.in(tx).by("plan").totals(free),
+      (tx: Tx) => plans.in(tx).by("plan").delete(free),
+    ];
+    await plans.ready();
+    for (const query of queries) {
+      let runs = 0;
+      const closeBeside = (text: string) =>
+        kv.transaction(async (tx) => {
+          runs++;
+          await query(tx);
+          await old.put("ann/commit/1", text);
+          tx.put("ann/closed", text);
+        });
+      await closeBeside('{"plan":"pro"}');
+      assertEquals(runs, 1);
+      await rejectsWith("INDEX_STALE", closeBeside("{}"));
+      assertEquals([runs, (await kv.get("ann/closed"))?.json()], [3, {
+        plan: "pro",
+      }]);
+      await plans.delete("1");
+    }
+  },
+
+  async "a commit gets through although an old record precedes each attempt"(
+    kv,
+    cluster,
+  ) {
+    await using old = await open(cluster);
+    const options = { upgrades: [countedUpgrade()], indexes: UNIQUE };
+    const users = kv.collection("starved/", User, options);
+    await users.ready();
+    const { transact } = Requests.prototype;
+    let attempts = 0;
+    Requests.prototype.transact = async function (request, options) {
+      if (!request.isSnapshot) {
+        await old.put("starved/old", `{"email":"u${++attempts}"}`);
+      }
+      return await transact.call(this, request, options);
+    };
+    try {
+      await kv.transaction(async (tx) => {
+        await users.in(tx).by("email").count({ equals: "ann" });
+        await users.in(tx).put("ann", { email: "ann" });
+      });
+    } finally {
+      Requests.prototype.transact = transact;
+    }
+    assertEquals([attempts, await users.get("ann")], [4, { email: "ann" }]);
   },
 
   async "a delete stops at a newer record, and at a default of one branch"(kv) {

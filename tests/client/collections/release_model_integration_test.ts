@@ -1,17 +1,20 @@
 /**
  * A new release queries an index while an old release writes. A model that reads plain objects says
  * when the index is stale: exactly then the calls are refused, and otherwise they agree with reads.
+ * A flawed release, which the new release corrects, checks the index in between.
  */
 
 import { assertEquals, assertGreater } from "@std/assert";
 import * as fc from "fast-check";
 import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
-import type { Client } from "../../../client/client.ts";
+import type { Client, StandardSchema } from "../../../client/client.ts";
 import "../../harness/seed.ts";
 import { clientSteps } from "../helpers.ts";
 
 type Fields = {
+  type: "guest" | "user";
+  lines: { on?: boolean | undefined }[];
   f?: string | null | undefined;
   g?: string;
   on?: boolean | undefined;
@@ -22,15 +25,22 @@ type Fields = {
 interface Release {
   /** The default of `f`; undefined for none. */
   readonly f: string | null | undefined;
-  /** The default of `on`. */
+  /** The default of `on`, also in `lines`. */
   readonly on: boolean | undefined;
   readonly upgrades: readonly (keyof typeof UPGRADES)[];
-  readonly isPartial: boolean;
+  /** Except with "object", only users get the default of `f`. */
+  readonly shape: "object" | "union" | "transform" | "undescribed";
+  /** The path of the index's condition. */
+  readonly where: "on" | "lines.on" | undefined;
   readonly ignoreCase: boolean;
   readonly isForTenants: boolean;
 }
 
+/** How a release differs from the release that corrects it. */
+type Flaw = "strict schema" | "throwing upgrade" | "no defaults";
+
 const UPGRADES = {
+  dropNull: ({ f, ...old }: Fields): Fields => f ? { ...old, f } : old,
   rename: ({ g, ...old }: Fields): Fields => g ? { ...old, f: g } : old,
   lowerCase: (old: Fields): Fields =>
     old.f ? { ...old, f: old.f.toLowerCase() } : old,
@@ -40,8 +50,17 @@ const UPGRADES = {
 const anyRelease: fc.Arbitrary<Release> = fc.record({
   f: fc.constantFrom(undefined, null, "a"),
   on: fc.constantFrom(undefined, false, true),
-  upgrades: fc.subarray(["rename", "lowerCase", "harmless"] as const),
-  isPartial: fc.boolean(),
+  upgrades: fc.subarray(
+    ["dropNull", "rename", "lowerCase", "harmless"] as const,
+  ),
+  shape: fc.constantFrom(
+    "object",
+    "object",
+    "union",
+    "transform",
+    "undescribed",
+  ),
+  where: fc.constantFrom(undefined, "on", "lines.on"),
   ignoreCase: fc.boolean(),
   isForTenants: fc.boolean(),
 });
@@ -51,28 +70,75 @@ const anyStep = fc.record({
   call: fc.constantFrom(
     ...["oldPut", "oldPut", "oldPut", "put", "remove", "migrate"] as const,
     ...["restart", "count", "countPast", "countInTx", "delete"] as const,
+    ...["flawed", "flawed"] as const,
+  ),
+  flaw: fc.constantFrom<Flaw>(
+    "strict schema",
+    "throwing upgrade",
+    "no defaults",
   ),
   key: fc.constantFrom(..."pqr"),
   fields: fc.record(
-    { f: anyValue, g: fc.constant("b"), on: fc.boolean() },
-    { requiredKeys: [], noNullPrototype: true },
+    {
+      type: fc.constantFrom("guest", "user"),
+      lines: fc.constantFrom<Fields["lines"]>([], [{}], [{}, { on: true }], [{
+        on: false,
+      }, {}]),
+      f: anyValue,
+      g: fc.constant("b"),
+      on: fc.boolean(),
+    },
+    { requiredKeys: ["type", "lines"], noNullPrototype: true },
   ),
   equals: anyValue,
 });
 type Step = typeof anyStep extends fc.Arbitrary<infer Value> ? Value : never;
 
-/** Each call makes a new schema, so the client knows nothing yet, as in a new process. */
-function collectionOf(kv: Client, release: Release, prefix: string) {
-  const f = z.string().nullable(), on = z.boolean();
-  const schema: z.ZodType<Fields, Fields> = z.object({
-    f: release.f === undefined ? f.exactOptional() : f.default(release.f),
+function schemaOf(
+  release: Pick<Release, "f" | "on" | "shape">,
+): z.ZodType<Fields, Fields> {
+  const f = z.string().nullable();
+  const on = release.on === undefined
+    ? z.boolean().exactOptional()
+    : z.boolean().default(release.on);
+  const plain = z.object({
+    type: z.enum(["guest", "user"]),
+    lines: z.array(z.object({ on })),
+    f: f.exactOptional(),
     g: z.string().exactOptional(),
-    on: release.on === undefined ? on.exactOptional() : on.default(release.on),
+    on,
   });
-  const { ignoreCase, isPartial } = release;
+  if (release.f === undefined) return plain;
+  const filled = plain.extend({ f: f.default(release.f) });
+  if (release.shape === "object") return filled;
+  if (release.shape === "transform") {
+    return plain.overwrite((old) =>
+      old.type === "user" ? filled.parse(old) : old
+    );
+  }
+  return z.union([filled.extend({ type: z.literal("user") }), plain]);
+}
+
+/** Each call makes a new schema, so the client knows nothing yet, as in a new process. */
+function collectionOf(
+  kv: Client,
+  release: Release,
+  { prefix, flaw }: { prefix: string; flaw?: Flaw },
+) {
+  const { ignoreCase, where, shape } = release;
+  const noDefaults = flaw === "no defaults" && { f: undefined, on: undefined };
+  const described = schemaOf({ ...release, ...noDefaults })
+    .refine(({ type }) => flaw !== "strict schema" || type === "guest");
+  const schema: StandardSchema<Fields> = shape === "undescribed"
+    ? { "~standard": { validate: described["~standard"].validate } }
+    : described;
+  const upgrades = release.upgrades.map((name) => (old: Fields) => {
+    if (flaw === "throwing upgrade" && old.f) throw new Error("a mistake");
+    return UPGRADES[name](old);
+  });
   const options = {
-    upgrades: release.upgrades.map((name) => UPGRADES[name]),
-    indexes: { f: { ignoreCase, ...isPartial && { where: { on: true } } } },
+    upgrades,
+    indexes: { f: { ignoreCase, ...where && { where: { [where]: true } } } },
   } as const;
   return release.isForTenants
     ? kv.tenants.collection(prefix, schema, options).of("acme")
@@ -95,25 +161,35 @@ class Model {
 
   /** What the new release stores for a record that it has read. */
   current({ $v = 0, ...fields }: Fields): Fields {
-    const { f, on, upgrades } = this.#release;
+    const { f, on, shape, upgrades } = this.#release;
+    const hasDefault = shape === "object" || fields.type === "user";
+    const defaults = on === undefined ? {} : { on };
     return {
-      ...f !== undefined && { f },
-      ...on !== undefined && { on },
+      ...f !== undefined && hasDefault && { f },
+      ...defaults,
       ...upgrades.slice($v).reduce((old, name) => UPGRADES[name](old), fields),
+      lines: fields.lines.map((line) => ({ ...defaults, ...line })),
       $v: upgrades.length,
     };
   }
 
   /** Undefined for a record that isn't in the index. */
-  #entryOf({ f = null, on }: Fields): string | null | undefined {
-    const { isPartial, ignoreCase } = this.#release;
-    if (isPartial && on !== true) return undefined;
+  #entryOf(
+    { f = null, on, lines }: Omit<Fields, "type">,
+  ): string | null | undefined {
+    const { where, ignoreCase } = this.#release;
+    const tested = where === "on" ? [{ on }] : lines;
+    if (where && !tested.some(({ on }) => on)) return undefined;
     return f !== null && ignoreCase ? f.toLowerCase() : f;
   }
 
   /** The keys that a query must find; null if the index is stale. */
   matches(equals: string | null): string[] | null {
-    const wanted = this.#entryOf({ f: equals, on: true });
+    const wanted = this.#entryOf({
+      f: equals,
+      on: true,
+      lines: [{ on: true }],
+    });
     const keys: string[] = [];
     for (const [key, stored] of this.records) {
       const entry = this.#entryOf(this.current(stored));
@@ -141,10 +217,10 @@ async function run(
   },
 ): Promise<(number | null)[]> {
   const old = kv.collection(`acme/${prefix}`), model = new Model(release);
-  let collection = collectionOf(kv, release, prefix);
+  let collection = collectionOf(kv, release, { prefix });
   await collection.by("f").count();
   const past: [number, Model][] = [], answers: (number | null)[] = [];
-  for (const { call, key, fields, equals } of steps) {
+  for (const { call, key, fields, equals, flaw } of steps) {
     const { records } = model, index = collection.by("f");
     const expect = async (count: Promise<number>, state = model) => {
       answers.push(await orStale(count));
@@ -166,7 +242,12 @@ async function run(
         records.set(key, model.current(stored));
       }
     } else if (call === "restart") {
-      collection = collectionOf(kv, release, prefix);
+      collection = collectionOf(kv, release, { prefix });
+    } else if (call === "flawed") {
+      await orStale(
+        collectionOf(kv, release, { prefix, flaw }).by("f").count(),
+      );
+      await expect(index.count({ equals }));
     } else if (call === "countPast" && past.length > 0) {
       const [revision, state] = past.shift()!;
       await expect(index.count({ equals, revision }), state);

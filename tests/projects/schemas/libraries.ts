@@ -5,7 +5,8 @@
  * @module
  */
 
-import { rejects } from "node:assert/strict";
+import { equal, rejects } from "node:assert/strict";
+import { toStandardJsonSchema } from "@valibot/to-json-schema";
 import { type } from "arktype";
 import {
   Effect,
@@ -18,7 +19,8 @@ import Joi from "joi";
 import * as v from "valibot";
 import * as y from "yup";
 import { z } from "zod";
-import { connect } from "../../../client/client.ts";
+import { connect, type StandardSchema } from "../../../client/client.ts";
+import { describePath } from "../../../client/collections/schema_description.ts";
 import { RULES, type Schemas } from "../../client/collections/schema_rules.ts";
 import { USES } from "../../client/collections/schema_uses.ts";
 import { schemasOf } from "../../client/collections/zod_schemas.ts";
@@ -192,6 +194,42 @@ for (const [library, schemas] of Object.entries(libraries)) {
   }
   console.log(library);
 }
+
+// One record vouches for all that lack a field only if the library describes a plain field.
+const isUniform = (schema: StandardSchema, path: string) =>
+  describePath(schema, [path]).isUniform;
+const described = [
+  arktype.account,
+  joi.account,
+  toStandardJsonSchema(valibot.account as v.GenericSchema),
+  Schema.toStandardJSONSchemaV1(
+    Schema.toStandardSchemaV1(
+      Schema.Struct({ nickname: Schema.optional(Schema.String) }),
+    ),
+  ),
+  type({ "nickname?": "Date | null" }),
+];
+for (const schema of described) equal(isUniform(schema, "nickname"), true);
+const varying = [
+  valibot.account,
+  effect.account,
+  yup.account,
+  type({ "nickname?": "string" }).pipe((user) => user),
+  type({ "nickname?": "string", a: "1" }).or({
+    nickname: "string = ''",
+    a: "2",
+  }),
+  Joi.object({ nickname: Joi.string().default((user) => user.name) }),
+  Joi.object({ a: Joi.any(), nickname: Joi.string().default(Joi.ref("a")) }),
+  Joi.object({
+    a: Joi.any(),
+    nickname: Joi.string().when("a", {
+      is: 1,
+      then: Joi.string().default("x"),
+    }),
+  }),
+];
+for (const schema of varying) equal(isUniform(schema, "nickname"), false);
 
 // The guides warn of these two habits of Joi.
 const strict = kv.collection(
