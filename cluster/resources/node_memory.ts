@@ -225,11 +225,12 @@ export class NodeMemory {
     };
   }
 
-  /** The size of the process, and of its heap with all buffers but the cached pages and values. */
+  /** The size of the process, and of its heap with all buffers but the caches. */
   #usageOf(process: ProcessMemory): { rss: number; heapBytes: number } {
     const { rss, heapUsed, external } = process.usage();
-    const { cache, values } = this.#options.keyIndexes;
-    return { rss, heapBytes: heapUsed + external - cache.bytes - values.bytes };
+    const { cache, values, batches } = this.#options.keyIndexes;
+    const cachedBytes = cache.bytes + values.bytes + batches.bytes;
+    return { rss, heapBytes: heapUsed + external - cachedBytes };
   }
 
   #collectGarbage(process: ProcessMemory): void {

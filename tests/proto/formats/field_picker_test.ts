@@ -1,16 +1,24 @@
 import { assertEquals, assertNotEquals } from "@std/assert";
 import * as fc from "fast-check";
-import { FieldPicker } from "../../../proto/formats/field_picker.ts";
 import { decodeStrictly } from "../../../base/encoding/utf8.ts";
 import { isContainer, parseExactly } from "../../../proto/formats/json_text.ts";
+import {
+  FieldReader,
+  FieldWriter,
+  ROW_KINDS,
+} from "../../../store/field_columns.ts";
 import "../../harness/seed.ts";
 
 const NAMES = ["a", "é", "$v", "__proto__", 'q"'];
 const encoder = new TextEncoder();
 
-function pick(bytes: Uint8Array, bytesMax = Infinity) {
-  const weights = NAMES.map(() => 2);
-  return new FieldPicker(NAMES, { weights, bytesMax }).pick(bytes);
+/** Picks as a scan does: into columns, and out of them. */
+function pick(bytes: Uint8Array) {
+  const writer = new FieldWriter(NAMES, 1);
+  writer.pick(0, bytes);
+  const fields = writer.finish();
+  const isPicked = fields.kinds[0] === ROW_KINDS.picked;
+  return isPicked ? new FieldReader(fields).fieldsAt(0) : null;
 }
 
 /** The same fields, by the parser that indexes and collections use. */
@@ -84,10 +92,7 @@ Deno.test("field picker: accepts a damaged text only if the parser does", async 
   );
 });
 
-Deno.test("field picker: gives up on deep values, and on large wanted fields", () => {
+Deno.test("field picker: gives up on deep values", () => {
   const deep = `{"b":${"[".repeat(100_000)}${"]".repeat(100_000)}}`;
   assertEquals(pick(encoder.encode(deep)), null);
-  const record = encoder.encode(`{"a":"123","b":"${"x".repeat(100)}"}`);
-  assertEquals(pick(record, 10)?.[0], "123");
-  assertEquals(pick(record, 9), null);
 });

@@ -1,0 +1,220 @@
+/**
+ * Some top-level fields of a few records, packed for scans (`reads/scan_batches.ts`). Each field is
+ * a column, which has the JSON text of each distinct value once:
+ *
+ * ```text
+ *   codes   │ 0 │ 1 │ 0 │ 2 │           one for each record
+ *   texts   │ "open" │ "solved" │  │    the empty text stands for a missing field
+ * ```
+ *
+ * As objects, the values would take several times the memory, and nobody could tell how much.
+ *
+ * @module
+ */
+
+import { FieldPicker } from "../proto/formats/field_picker.ts";
+import { mayBeRecord } from "../proto/formats/record_fields.ts";
+
+/** A code is one byte, so columns have at most this many rows. */
+export const ROWS_MAX = 256;
+/** About what a typed array takes besides its elements. */
+export const ARRAY_BYTES = 200;
+
+/** A value is a record with readable fields, may be a record to a client, or is no record. */
+export const ROW_KINDS = { picked: 0, unreadable: 1, noRecord: 2 } as const;
+
+/** Follows each text. Otherwise, the digits of two numbers would run together. */
+const SPACE = 0x20;
+/** The slots of a writer. Few of a column's texts share a slot. */
+const SLOTS = 4 * ROWS_MAX;
+/** From this length on, native code copies a text faster than a loop. */
+const NATIVE_BYTES_MIN = 64;
+
+interface Column {
+  readonly codes: Uint8Array;
+  readonly texts: Uint8Array;
+  /** Where each text begins, and then where another text would begin. */
+  readonly starts: Uint32Array;
+}
+
+export interface FieldColumns {
+  readonly names: readonly string[];
+  readonly columns: readonly Column[];
+  /** For each row, one of {@linkcode ROW_KINDS}. Only a picked row has fields. */
+  readonly kinds: Uint8Array;
+}
+
+/** About how much memory the columns take. */
+export function bytesOfColumns(
+  { names, columns, kinds }: FieldColumns,
+): number {
+  return columns.reduce(
+    (sum, { codes, texts, starts }, at) =>
+      sum + 3 * ARRAY_BYTES + 2 * names[at]!.length + codes.length +
+      texts.length + starts.byteLength,
+    ARRAY_BYTES + kinds.length,
+  );
+}
+
+export function hasNames(
+  fields: FieldColumns,
+  names: readonly string[],
+): boolean {
+  return names.every((name) => fields.names.includes(name));
+}
+
+/** The columns with these names, in this order. Each of them must exist. */
+export function columnsNamed(
+  { names: all, columns, kinds }: FieldColumns,
+  names: readonly string[],
+): FieldColumns {
+  const named = names.map((name) => columns[all.indexOf(name)]!);
+  return { names, columns: named, kinds };
+}
+
+/** Makes columns. The caller sets each row once, in any order. */
+export class FieldWriter {
+  readonly #names: readonly string[];
+  readonly #picker: FieldPicker;
+  readonly #columns: readonly ColumnWriter[];
+  readonly #kinds: Uint8Array;
+
+  constructor(names: readonly string[], rows: number) {
+    this.#names = names;
+    this.#picker = new FieldPicker(names);
+    this.#columns = names.map(() => new ColumnWriter(rows));
+    this.#kinds = new Uint8Array(rows);
+  }
+
+  /** Takes a row's fields from a stored value. Returns their size. */
+  pick(row: number, value: Uint8Array): number {
+    const spans = this.#picker.find(value), columns = this.#columns;
+    if (spans === null) {
+      const { unreadable, noRecord } = ROW_KINDS;
+      this.#kinds[row] = mayBeRecord(value) ? unreadable : noRecord;
+      return 0;
+    }
+    let bytes = 0;
+    for (let at = 0; at < columns.length; at++) {
+      const start = spans[2 * at]!, end = spans[2 * at + 1]!;
+      columns[at]!.set(row, value, start, end);
+      bytes += end - start;
+    }
+    return bytes;
+  }
+
+  /** Like {@linkcode pick}, from a row of columns with the same names in the same order. */
+  copy(row: number, from: { fields: FieldColumns; row: number }): number {
+    const { columns, kinds } = from.fields;
+    if ((this.#kinds[row] = kinds[from.row]!) !== ROW_KINDS.picked) return 0;
+    let bytes = 0;
+    for (let at = 0; at < columns.length; at++) {
+      const { codes, texts, starts } = columns[at]!, code = codes[from.row]!;
+      const start = starts[code]!, end = starts[code + 1]! - 1;
+      this.#columns[at]!.set(row, texts, start, end);
+      bytes += end - start;
+    }
+    return bytes;
+  }
+
+  finish(): FieldColumns {
+    const columns = this.#columns.map((column) => column.finish());
+    return { names: this.#names, columns, kinds: this.#kinds };
+  }
+}
+
+class ColumnWriter {
+  readonly #codes: Uint8Array;
+  #texts = new Uint8Array(SLOTS);
+  readonly #starts = [0];
+  /**
+   * By the hash of a text, the last code with that hash. After a collision, a text is stored again,
+   * so no choice of values can make the writer slow.
+   */
+  readonly #slots = new Uint8Array(SLOTS);
+
+  constructor(rows: number) {
+    this.#codes = new Uint8Array(rows);
+  }
+
+  set(row: number, bytes: Uint8Array, start: number, end: number): void {
+    let hash = 0;
+    for (let at = start; at < end; at++) {
+      hash = Math.imul(hash ^ bytes[at]!, 0x9e3779b1);
+    }
+    const slot = (hash >>> 16) % SLOTS, starts = this.#starts;
+    const code = this.#slots[slot]!, own = starts[code]! - start;
+    if (code + 1 < starts.length && starts[code + 1]! - 1 - own === end) {
+      const texts = this.#texts;
+      let at = start;
+      while (at < end && texts[own + at] === bytes[at]) at++;
+      if (at === end) return void (this.#codes[row] = code);
+    }
+    this.#codes[row] = this.#slots[slot] = starts.length - 1;
+    this.#append(bytes, start, end);
+  }
+
+  finish(): Column {
+    const texts = this.#texts.slice(0, this.#starts.at(-1));
+    return { codes: this.#codes, texts, starts: new Uint32Array(this.#starts) };
+  }
+
+  #append(bytes: Uint8Array, start: number, end: number): void {
+    const own = this.#starts.at(-1)! - start, length = own + end + 1;
+    if (length > this.#texts.length) {
+      const larger = new Uint8Array(2 * length);
+      larger.set(this.#texts);
+      this.#texts = larger;
+    }
+    const texts = this.#texts;
+    if (end - start >= NATIVE_BYTES_MIN) {
+      texts.set(bytes.subarray(start, end), own + start);
+    } else for (let at = start; at < end; at++) texts[own + at] = bytes[at]!;
+    texts[length - 1] = SPACE;
+    this.#starts.push(length);
+  }
+}
+
+/** Reads the rows of columns. It builds each distinct value once, when a row first needs it. */
+export class FieldReader {
+  readonly #columns: readonly Column[];
+  readonly #picker = new FieldPicker([]);
+  /** For each column, the values by their codes. */
+  readonly #values: unknown[][];
+  readonly #fields: unknown[];
+
+  constructor({ columns }: FieldColumns) {
+    this.#columns = columns;
+    this.#values = columns.map(({ starts }) => new Array(starts.length));
+    this.#fields = columns.map(() => undefined);
+  }
+
+  /** The size of a picked row's fields, each multiplied by its weight. */
+  bytesAt(row: number, weights: readonly number[]): number {
+    const columns = this.#columns;
+    let bytes = 0;
+    for (let at = 0; at < columns.length; at++) {
+      const { codes, starts } = columns[at]!, code = codes[row]!;
+      bytes += weights[at]! * (starts[code + 1]! - 1 - starts[code]!);
+    }
+    return bytes;
+  }
+
+  /** The values of a picked row. The next call overwrites the array. */
+  fieldsAt(row: number): readonly unknown[] {
+    const columns = this.#columns, fields = this.#fields;
+    for (let at = 0; at < columns.length; at++) {
+      const { codes, texts, starts } = columns[at]!, code = codes[row]!;
+      const values = this.#values[at]!;
+      let value = values[code];
+      if (value === undefined) {
+        const start = starts[code]!, end = starts[code + 1]! - 1;
+        if (end > start) {
+          value = values[code] = this.#picker.build(texts, { start, end });
+        }
+      }
+      fields[at] = value;
+    }
+    return fields;
+  }
+}
