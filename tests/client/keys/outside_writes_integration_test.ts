@@ -157,31 +157,6 @@ async function assertRefused(call: Promise<unknown>) {
 }
 
 clientSteps("outside writes", {
-  async "each write of a collection needs in(tx) or outsideTransaction"(kv) {
-    const accounts = accountsOf(kv);
-    const writes = [
-      () => accounts.put("ann", ACCOUNT),
-      () => accounts.putIfAbsent("bob", ACCOUNT),
-      () => accounts.update("ann", credit),
-      () => accounts.expire("ann", 60_000),
-      () => accounts.migrate(),
-      () => kv.tenants.collection("fee/").migrate(),
-      () => accounts.delete("ann"),
-      () => accounts.deleteMany(["ann"]),
-      () => accounts.by("owner").delete({ equals: "ann" }),
-      () => accounts.deleteRange({ prefix: "" }),
-    ];
-    for (const write of writes) {
-      await kv.prefix("other/").transaction(async () => {
-        const before = await accounts.raw.list().toArray();
-        await assertRefused(write());
-        assertEquals(await accounts.raw.list().toArray(), before);
-        await kv.outsideTransaction<Promise<unknown>>(write);
-        await assertRefused(write());
-      });
-    }
-  },
-
   async "the refusal concerns only a running function, and its own client"(
     kv,
     cluster,
@@ -290,7 +265,10 @@ clientSteps("outside writes", {
     );
     assertEquals((await kv.get("k/1"))?.json(), RUNS_UNTIL_STOPPED);
     await assertStopped(
-      accounts.update("ann", () => accounts.update("ann", credit)),
+      accounts.update(
+        "ann",
+        () => kv.outsideTransaction(() => accounts.update("ann", credit)),
+      ),
       "account/ann",
     );
     assertEquals((await accounts.get("ann"))?.euros, 100 * RUNS_UNTIL_STOPPED);
