@@ -202,7 +202,7 @@ export const ERROR_TABLE = {
     http: 409,
     advice: "choose another value, or change the other record first",
   },
-  /** A key of an undo has changed or can't go back, or a revert without an end would delete keys. */
+  /** A key of an undo has changed or can't go back, or a revert without an end would delete. */
   UNDO_REFUSED: {
     class: "precondition",
     grpc: 9,
@@ -210,7 +210,7 @@ export const ERROR_TABLE = {
     advice:
       "make the change by hand, or first undo the later changes of that key",
   },
-  /** The tenant was erased. dkv refuses new keys and jobs while the history has the old keys. */
+  /** The tenant was erased. dkv refuses new keys and jobs until the name is reopened. */
   TENANT_ERASED: {
     class: "precondition",
     grpc: 9,

@@ -30,6 +30,8 @@ interface Deleting<Result> {
   readonly keys: Partial<ValuesOf<typeof KEYS_FLAGS>>;
   /** Default: the database of the command's flags. */
   readonly database?: string;
+  /** True for the erase of a tenant, whose way back must open the name. */
+  readonly isErase?: boolean;
   run(options: DeleteRangeOptions): Promise<Result>;
 }
 
@@ -45,10 +47,9 @@ export async function noteMomentBefore(
 /** Runs a delete with a progress bar, and prints the command that brings its keys back. */
 export async function deleteWithWayBack<Result>(
   cli: Invocation,
-  { client, keys, database = databaseOf(cli) ?? "default", run }: Deleting<
-    Result
-  >,
+  deleting: Deleting<Result>,
 ): Promise<Result> {
+  const { client, run, isErase } = deleting;
   const calledMs = await passedTimeMs(client);
   let firstMs = Infinity;
   let lastMs = 0;
@@ -61,8 +62,12 @@ export async function deleteWithWayBack<Result>(
       at: new Date(atMs),
       until: untilMs ? new Date(untilMs) : undefined,
     };
-    const flags = revertFlags(cli, { keys, database, ...period });
-    note(`To get the keys back: dkv revert --deleted ${flags}`);
+    const flags = revertFlags(cli, { ...deleting, ...period });
+    note(
+      `To get the keys back: dkv revert --deleted ${
+        isErase ? "--reopen " : ""
+      }${flags}`,
+    );
   };
   try {
     const result = await withDeleteProgress(run, onBatch);

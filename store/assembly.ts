@@ -13,6 +13,7 @@ import { Renewals } from "./deadlines/renewals.ts";
 import { ClosedTenants } from "./deletes/closed_tenants.ts";
 import { Compactor } from "./deletes/compactor.ts";
 import { Expiry } from "./deletes/expiry.ts";
+import { rulesOf } from "./entry_rules.ts";
 import { IndexReader } from "./indexes/index_reader.ts";
 import { loadIndexes } from "./indexes/indexes.ts";
 import { Keys } from "./keys.ts";
@@ -55,7 +56,8 @@ export function assembleParts(rows: Rows, options: StoreOptions): StoreParts {
   const { timer } = rows.pages;
   const stepBudget = new StepBudget(timer);
   const digest = new Digest(state.hash);
-  const base = { rows, limits, state, stepBudget, digest };
+  const rules = rulesOf(null);
+  const base = { rows, limits, state, stepBudget, digest, rules };
   const budget = new CommandBudget(base);
   while (loader.step(rows));
 

@@ -50,6 +50,7 @@ export type BatchStamp = Pick<
   | "deleteBytesMax"
   | "toleratesOldFaults"
   | "closesErasedTenants"
+  | "keepsTenantsClosed"
 >;
 
 /** The most bytes that the protobuf tag and length before a command take in a batch. */
@@ -94,6 +95,7 @@ export function encodeCommandBatch(
     deleteBytesMax = 0,
     toleratesOldFaults,
     closesErasedTenants,
+    keepsTenantsClosed,
   }: BatchStamp = {},
 ): Uint8Array {
   assert(timeMs >= 0, () => `Log time is negative: ${timeMs}`);
@@ -110,6 +112,7 @@ export function encodeCommandBatch(
   writer.nonzero(8, deleteBytesMax);
   if (toleratesOldFaults) writer.nonzero(12, 1);
   if (closesErasedTenants) writer.nonzero(13, 1);
+  if (keepsTenantsClosed) writer.nonzero(14, 1);
   return writer.finish();
 }
 

@@ -10,6 +10,7 @@ import type { ClosedTenants } from "./deletes/closed_tenants.ts";
 import type { CommandBudget } from "./budgets/command_budget.ts";
 import type { Compactor } from "./deletes/compactor.ts";
 import type { Digest } from "./verification/digest.ts";
+import type { LogEntryRules } from "./entry_rules.ts";
 import type { ExpiredKeys } from "./deadlines/expired_keys.ts";
 import type { Expiry } from "./deletes/expiry.ts";
 import type { KeyHistory } from "./versions/key_history.ts";
@@ -43,6 +44,8 @@ export interface StoreBase {
   readonly rows: Rows;
   readonly limits: StoreLimits;
   readonly digest: Digest;
+  /** The rules of the log entry that is being applied. */
+  readonly rules: LogEntryRules;
   /**
    * The state that is committed with the rows. Each part changes only its own fields. While a
    * command is unfinished, this object includes its changes, which reads don't see yet.

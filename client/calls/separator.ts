@@ -5,10 +5,10 @@
  * @module
  */
 
-import type { Key } from "./keys.ts";
-
 /** True for text that isn't empty, and doesn't end in `/` or `:`. Bytes have no separator. */
-export function lacksSeparator(prefix: Key | undefined): boolean {
+export function lacksSeparator(
+  prefix: string | Uint8Array | undefined,
+): boolean {
   return typeof prefix === "string" && prefix !== "" &&
     !prefix.endsWith("/") && !prefix.endsWith(":");
 }

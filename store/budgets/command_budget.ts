@@ -22,6 +22,7 @@ import type { Meter } from "../../base/resources/work.ts";
 import type { ErrorCode } from "../../base/errors.ts";
 import type { Command } from "../../proto/generated/entry.ts";
 import type { StoreLimits } from "../limits.ts";
+import type { LogEntryRules } from "../entry_rules.ts";
 import type { StepBudget } from "./step_budget.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { StoreState } from "../rows.ts";
@@ -61,6 +62,7 @@ export interface CommandBudgetNeeds {
   >;
   readonly state: Mutable<Pick<StoreState, "work">>;
   readonly stepBudget: Pick<StepBudget, "meter">;
+  readonly rules: Pick<LogEntryRules, "deleteBytesMax">;
 }
 
 /**
@@ -83,8 +85,6 @@ function beyondBudget(code: ErrorCode, reason: string): ErrorResult {
 export class CommandBudget {
   /** The sum of all calls of {@linkcode reserveCopy}. Differences are equal on all replicas. */
   copiedBytes = 0;
-  /** The most that one revision of the current log entry may delete, for lack of disk space. */
-  deleteBytesMax = Infinity;
   readonly #store: CommandBudgetNeeds;
   #work = 0;
   #derivedBytes = 0;
@@ -160,11 +160,12 @@ export class CommandBudget {
   /** Counts bytes of deleted keys and index entries, which take disk space until a compaction. */
   reserveDeleteRoom(bytes: number): void {
     this.#deletedBytes += bytes;
-    if (this.#deletedBytes <= this.deleteBytesMax) return;
+    const { deleteBytesMax } = this.#store.rules;
+    if (this.#deletedBytes <= deleteBytesMax) return;
     this.#refusal ??= beyondBudget(
       "DISK_FULL",
       `The deleted keys and index entries count as ${this.#deletedBytes} bytes or more, and the ` +
-        `disks have room for ${this.deleteBytesMax} at once`,
+        `disks have room for ${deleteBytesMax} at once`,
     );
   }
 

@@ -14,7 +14,7 @@ import { deletedBytesOf, expiryRoomOf } from "./delete_cost.ts";
 
 export type BatchParts = Pick<
   StoreParts,
-  "mvcc" | "keys" | "expired" | "limits" | "budget"
+  "mvcc" | "keys" | "expired" | "limits" | "rules"
 >;
 
 export interface BatchOptions {
@@ -32,7 +32,7 @@ export interface Batch {
 /** Deletes the first of these keys in one revision. A null only lets a long search pause. */
 export function* deleteBatch(
   records: Iterable<KeyVersion | null>,
-  { mvcc, keys, expired, limits, budget }: BatchParts,
+  { mvcc, keys, expired, limits, rules }: BatchParts,
   { skips }: BatchOptions = {},
 ): Steps<Batch> {
   const revision = mvcc.revision + 1;
@@ -41,7 +41,7 @@ export function* deleteBatch(
   let deleted = 0;
   let visited = 0;
   let bytes = 0;
-  let roomBytes = budget.deleteBytesMax;
+  let roomBytes = rules.deleteBytesMax;
   for (const record of records) {
     if (keys.stepBudget.meter(WORK.row)) yield;
     if (record === null) continue;

@@ -35,11 +35,8 @@ import { assert } from "../../base/errors.ts";
 import type { Mutable } from "../../base/encoding/protobuf.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { WORK } from "../../base/resources/work.ts";
-import {
-  AWAITS_EXPIRY,
-  type CommandBudget,
-  POSTPONED,
-} from "../budgets/command_budget.ts";
+import { AWAITS_EXPIRY, POSTPONED } from "../budgets/command_budget.ts";
+import type { LogEntryRules } from "../entry_rules.ts";
 import {
   DeleteAllowance,
   type DeleteCostNeeds,
@@ -77,7 +74,7 @@ const NO_ROOM = errorResult(
 export interface ExpiryNeeds extends Pick<DeleteCostNeeds, "indexUpkeep"> {
   readonly mvcc: Mvcc;
   readonly keys: Keys;
-  readonly budget: Pick<CommandBudget, "deleteBytesMax">;
+  readonly rules: Pick<LogEntryRules, "isExpiryPaused" | "deleteBytesMax">;
   readonly expired: ExpiredKeys;
   readonly leases: Leases;
   readonly queues: Pick<Queues, "followExpiries">;
@@ -90,8 +87,6 @@ export interface ExpiryNeeds extends Pick<DeleteCostNeeds, "indexUpkeep"> {
 type Found = Iterable<KeyVersion | null>;
 
 export class Expiry {
-  /** True if the current log entry says that the disks have no room for deletes. */
-  isPaused = false;
   readonly #store: ExpiryNeeds;
   /** The work that the current log entry may still spend on the oldest expired keys. */
   #workLeft = 0;
@@ -113,6 +108,11 @@ export class Expiry {
       leases.ending !== undefined || this.#dueLease !== undefined;
   }
 
+  /** True if the current log entry says that the disks have no room for deletes. */
+  get #isPaused(): boolean {
+    return this.#store.rules.isExpiryPaused;
+  }
+
   /** Call when a log entry has set the clocks. `lastTimeMs` is the previous entry's log time. */
   *beginEntry(lastTimeMs: number): Steps<void> {
     const { expired, state, limits } = this.#store;
@@ -124,7 +124,7 @@ export class Expiry {
       hasExpired ? this.untilMs : 0,
     );
     this.#workLeft = debt ?? limits.expiryBatchWork;
-    if (this.isPaused || state.restore?.isLoading) return;
+    if (this.#isPaused || state.restore?.isLoading) return;
     if ((this.#dueLease?.deadlineMs ?? 0) > lastTimeMs) {
       yield* this.#endDueLeases();
     }
@@ -150,7 +150,7 @@ export class Expiry {
   /** Deletes one batch of each backlog. */
   *advance(): Steps<void> {
     const { leases, limits: { expiryBatchWork }, state } = this.#store;
-    if (this.isPaused || state.restore?.isLoading) return;
+    if (this.#isPaused || state.restore?.isLoading) return;
     const { ending } = leases;
     if (ending !== undefined) {
       yield* this.#continueLease(ending.lease, this.#allow(expiryBatchWork));
@@ -188,7 +188,7 @@ export class Expiry {
       this.#allow(limits.expiryBatchWork),
     );
     state.work += Math.floor(search.work);
-    if (!isClear) return this.isPaused ? NO_ROOM : AWAITS_EXPIRY;
+    if (!isClear) return this.#isPaused ? NO_ROOM : AWAITS_EXPIRY;
     if (search.isExceeded) return AWAITS_EXPIRY;
     return yield* this.#clearKeys(keys.map(({ start }) => start));
   }
@@ -234,7 +234,7 @@ export class Expiry {
   *#fits(lease: bigint, allowance: DeleteAllowance): Steps<boolean> {
     const { mvcc, leases, indexUpkeep } = this.#store;
     const count = leases.countKeys(lease);
-    if (count <= 1 || this.isPaused) return count <= 1;
+    if (count <= 1 || this.#isPaused) return count <= 1;
     if (!allowance.mayFit(count)) return false;
     const costs = { indexUpkeep, budget: allowance };
     let isKeyFree = true;
@@ -298,7 +298,7 @@ export class Expiry {
       return record && expired.has(record) ? record : null;
     });
     if (yield* this.#deleteForCommand(found, allowance)) return null;
-    return this.isPaused ? NO_ROOM : POSTPONED;
+    return this.#isPaused ? NO_ROOM : POSTPONED;
   }
 
   /** Ends early if the search exceeds its allowance. */
@@ -321,10 +321,10 @@ export class Expiry {
   }
 
   #allow(workMax: number): DeleteAllowance {
-    const { keys: { stepBudget }, budget, limits } = this.#store;
+    const { keys: { stepBudget }, rules, limits } = this.#store;
     return new DeleteAllowance(stepBudget, {
       workMax,
-      bytesMax: Math.min(limits.derivedBytesMax, budget.deleteBytesMax),
+      bytesMax: Math.min(limits.derivedBytesMax, rules.deleteBytesMax),
     });
   }
 
@@ -344,7 +344,7 @@ export class Expiry {
       if (keys.stepBudget.meter(WORK.visit)) yield;
       if (allowance.isExceeded) return false;
       if (record === null) continue;
-      if (this.isPaused) return false;
+      if (this.#isPaused) return false;
       const isFirst = mvcc.revision < revision;
       const oldParsed = yield* reserveDelete(record, costs, {
         isKeyFree: isFirst,

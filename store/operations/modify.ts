@@ -10,6 +10,7 @@
  *   41           max       decimal   7          41
  *   "41 seats"   add       decimal   1          error
  *   2^63 - 1     add       decimal   1          error
+ *   2^53 - 1     add       decimal   1          error, with `needsSafeInteger`
  *   2^64 - 1     add       uint64le  2          1
  *   ab           append    -         cd         abcd
  *   ab           keep      -         -          ab
@@ -63,6 +64,11 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
         "A modify operation that keeps the value must not have an operand";
       throw new DkvError("MALFORMED", text);
     }
+    const isDecimal = isArithmetic(request) && request.encoding === "decimal";
+    if (request.needsSafeInteger && !isDecimal) {
+      const text = "needs_safe_integer is only for decimal numbers";
+      throw new DkvError("MALFORMED", text);
+    }
     const error = checkOperand(request);
     if (error !== null) throw new DkvError(error.code, error.message);
   },
@@ -102,6 +108,9 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
     if (current !== null && isErrorResult(current)) return current;
     const value = modifiedValue(request, { current, valueBytesMax });
     if (isErrorResult(value)) return value;
+    if (request.needsSafeInteger && !isSafeInteger(value)) {
+      return unsafeError(key);
+    }
     const lease = request.lease ?? record?.lease ?? 0n;
     const write = {
       key,
@@ -134,6 +143,10 @@ function keepsValue({ function: name }: ModifyRequest): boolean {
   return name === "keep" || name === "touch";
 }
 
+function isArithmetic({ function: name }: ModifyRequest): boolean {
+  return name === "add" || name === "min" || name === "max";
+}
+
 /** True if a request changes nothing but the TTL or the lease of a key that exists. */
 function onlySetsExpiry(request: ModifyRequest): boolean {
   return keepsValue(request) && request.lease !== undefined &&
@@ -159,8 +172,8 @@ function postpones(
 
 /** Returns an error if the operand is invalid regardless of the current value. */
 export function checkOperand(operation: ModifyRequest): ErrorResult | null {
-  const { function: name, encoding, operand } = operation;
-  if (name !== "add" && name !== "min" && name !== "max") return null;
+  const { encoding, operand } = operation;
+  if (!isArithmetic(operation)) return null;
   if (decode(operand, encoding) !== null) return null;
   return errorResult(
     "MALFORMED",
@@ -271,6 +284,20 @@ function decode(
       .getBigUint64(0, true);
   }
   return decodeDecimal(bytes);
+}
+
+/** True if a JavaScript number holds this decimal number exactly. */
+function isSafeInteger(decimal: Uint8Array): boolean {
+  return Number.isSafeInteger(Number(decodeDecimal(decimal)));
+}
+
+function unsafeError(key: string): ErrorResult {
+  return errorResult(
+    "VALUE_INVALID",
+    `The value of key ${
+      quoted(key)
+    } would not fit a JavaScript number, so it stays as it is. Pass a bigint, such as 1n`,
+  );
 }
 
 function nameOf(encoding: ModifyRequestEncoding): string {

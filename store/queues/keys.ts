@@ -28,6 +28,7 @@ import {
 } from "../../proto/formats/bookkeeping.ts";
 import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import type { Keys } from "../keys.ts";
+import type { LogEntryRules } from "../entry_rules.ts";
 import type { Mvcc } from "../versions/mvcc.ts";
 import type { KeyVersion } from "../range.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
@@ -156,28 +157,39 @@ export const NO_QUEUE: Key = baseOf("/");
 
 type Clocks = Pick<StoreState, "wallTimeMs">;
 
+/** What {@linkcode QueueWriter} needs from the store. */
+interface QueueWriterNeeds {
+  readonly mvcc: Mvcc;
+  readonly keys: Keys;
+  readonly state: Clocks;
+  readonly rules: Pick<LogEntryRules, "isFull">;
+}
+
 /**
  * Puts and deletes the keys of queues, and chooses the revision of each change. A key may change
  * only once per revision, so the second change of a key begins the next revision.
  */
 export class QueueWriter {
   readonly mvcc: Mvcc;
-  /**
-   * The `is_full` of the log entry that is being applied: the leader found no room in the quota or
-   * on the disks. The queues then leave out what no request could be refused for, such as the
-   * message of a schedule or the stack of an error.
-   */
-  isFull = false;
   readonly #keys: Keys;
   readonly #clocks: Clocks;
+  readonly #rules: QueueWriterNeeds["rules"];
   #revision = 0;
 
-  constructor(
-    { mvcc, keys, state }: { mvcc: Mvcc; keys: Keys; state: Clocks },
-  ) {
+  constructor({ mvcc, keys, state, rules }: QueueWriterNeeds) {
     this.mvcc = mvcc;
     this.#keys = keys;
     this.#clocks = state;
+    this.#rules = rules;
+  }
+
+  /**
+   * True if the leader has found no room in the quota or on the disks for the current log entry.
+   * The queues then leave out what no request could be refused for, such as the message of a
+   * schedule or the stack of an error.
+   */
+  get isFull(): boolean {
+    return this.#rules.isFull;
   }
 
   /** The Unix time of the log entry that is being applied. */

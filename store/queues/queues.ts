@@ -20,6 +20,7 @@ import type {
   QueueChangeResponse,
 } from "../../proto/generated/kvstore.ts";
 import type { Keys } from "../keys.ts";
+import type { LogEntryRules } from "../entry_rules.ts";
 import type { Mvcc } from "../versions/mvcc.ts";
 import type { Ownership } from "../ownership.ts";
 import { isSteps, type MaybeSteps } from "../budgets/maybe_steps.ts";
@@ -76,6 +77,7 @@ export interface QueuesNeeds {
   readonly messageIndex: MessageIndex;
   readonly state: Pick<StoreState, "wallTimeMs">;
   readonly ownership: Pick<Ownership, "currentFilter">;
+  readonly rules: Pick<LogEntryRules, "isFull">;
   readonly closedTenants: SchedulesNeeds["closedTenants"];
 }
 

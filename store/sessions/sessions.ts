@@ -42,6 +42,7 @@
  */
 import type { Entry, WriteId } from "../../proto/generated/kvstore.ts";
 import type { Digest } from "../verification/digest.ts";
+import type { LogEntryRules } from "../entry_rules.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
 import type { Mvcc } from "../versions/mvcc.ts";
@@ -133,6 +134,7 @@ export interface SessionsNeeds extends SessionCacheNeeds {
     | "sessionIdleMsMin"
   >;
   readonly digest: Digest;
+  readonly rules: Pick<LogEntryRules, "isFull">;
   readonly state:
     & Mutable<SessionsState>
     & Pick<StoreState, "shard" | "timeMs">;
@@ -146,8 +148,6 @@ export class Sessions {
   expiryLagMs = 0;
   readonly #store: SessionsNeeds;
   readonly #cache: SessionCache;
-  /** True if the current log entry says that the disks or the quota are full. */
-  isFull = false;
 
   constructor(store: SessionsNeeds) {
     this.#store = store;
@@ -160,7 +160,7 @@ export class Sessions {
     const fullBytes = state.sessionBytesBeforeFull + share * FULL_BYTES_MAX;
     return Math.min(
       share * limits.sessionBytesMax,
-      this.isFull ? fullBytes : Infinity,
+      this.#store.rules.isFull ? fullBytes : Infinity,
     );
   }
 
@@ -314,7 +314,7 @@ export class Sessions {
       this.#store.limits;
     const { openSessions, sessionsBeforeFull, shard } = this.#store.state;
     // On a full disk, new sessions must not use up the space that is reserved for deletes.
-    const fullMax = this.isFull
+    const fullMax = this.#store.rules.isFull
       ? sessionsBeforeFull + fullSessionsMax
       : Infinity;
     if (openSessions < Math.min(sessionsMax, fullMax)) return null;
@@ -499,7 +499,7 @@ export class Sessions {
   /** Saves the changed sessions. Called once per log entry, not per command. */
   flush(): void {
     const { state } = this.#store;
-    if (!this.isFull) {
+    if (!this.#store.rules.isFull) {
       state.sessionsBeforeFull = state.openSessions;
       state.sessionBytesBeforeFull = state.sessionBytes;
     }

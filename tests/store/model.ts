@@ -29,8 +29,7 @@ import {
 } from "../../proto/formats/deadline.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { markKey, MARKS } from "../../store/deletes/closed_tenants.ts";
-import { prefixRange } from "../../store/indexes/layout.ts";
+import { markKey } from "../../store/deletes/closed_tenants.ts";
 import { isWithin, type RangeOperation, targetOf } from "../../store/range.ts";
 import type { ListOptions, OperationResult, Result } from "../../store.ts";
 import { modelAtomicWrite } from "./denokv_model.ts";
@@ -308,7 +307,6 @@ export class Model {
     }
     this.compactRevision = request.revision;
     while (this.revision < request.revision) this.revisions.push(this.now);
-    this.#forgetOpenTenants();
     return { type: "done" };
   }
 
@@ -323,19 +321,9 @@ export class Model {
     return { type: "eraseTenant", deleted: gone.length, more: false, timeMs };
   }
 
-  /** True from the erase of a key's tenant until that erase is compacted. */
+  /** True from the erase of a key's tenant until its name is reopened. */
   #isClosed(key: string): boolean {
-    const mark = this.now.get(markKey(key.slice(0, key.indexOf("/") + 1)));
-    return mark !== undefined && mark.modRevision > this.compactRevision;
-  }
-
-  /** An empty revision follows the deletes, so that the next compaction can remove them. */
-  #forgetOpenTenants(): void {
-    const ended = inRange(this.now, prefixRange(MARKS))
-      .filter(({ modRevision }) => modRevision <= this.compactRevision);
-    if (ended.length === 0) return;
-    this.#deleteAll(ended);
-    this.revisions.push(this.now);
+    return this.now.has(markKey(key.slice(0, key.indexOf("/") + 1)));
   }
 
   /** Each leader of a new cluster proposes an id of its own, and the first one stays. */

@@ -383,7 +383,8 @@ class Pair {
       return { origin: 1, id, caller: ANONYMOUS, writeId, request };
     });
     const timeMs = this.#timeMs;
-    const stamp = { timeMs, wallTimeMs: timeMs, closesErasedTenants: true };
+    const rules = { closesErasedTenants: true, keepsTenantsClosed: true };
+    const stamp = { timeMs, wallTimeMs: timeMs, ...rules };
     const batch = commands ? { ...stamp, commands } : null;
     const applyTo = (store: Store) =>
       applyAtOnce(store, { index, term: 1, batch });

@@ -1,4 +1,4 @@
-/** An erased tenant stays erased through every API, until one of the ways back opens its name. */
+/** An erased tenant stays erased through every API, until its name is reopened. */
 
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
@@ -13,6 +13,7 @@ import {
   create,
   inEachLayout,
   keysOf,
+  passedMoment,
   rejectsWith,
 } from "../helpers.ts";
 
@@ -121,17 +122,65 @@ clientSteps("erased tenants", {
     assertEquals(await keysOf(kv, ""), ["hooli/a"]);
   },
 
-  "a revert opens only the tenants whose keys it brings back": inEachLayout(
-    async (kv) => {
-      const { revision } = await kv.put("acme/a", "");
-      await kv.put("globex/a", "");
-      for (const tenant of ["acme", "globex"]) await kv.tenants.erase(tenant);
-      await new History(kv).revert({ prefix: "acme/", since: revision });
-      await kv.put("acme/b", "");
-      await assertClosed(kv, "globex");
-      assertEquals(await keysOf(kv, ""), ["acme/a", "acme/b"]);
-    },
-  ),
+  "an undo or a revert needs an open name": inEachLayout(async (kv) => {
+    const history = new History(kv);
+    const { revision: since } = await kv.put("umbrella/a", "");
+    const { revision } = await kv.delete("umbrella/a");
+    await kv.tenants.erase("umbrella");
+    const undo = () => history.undo({ key: "umbrella/a", revision: revision! });
+    const revert = () => history.revert({ prefix: "umbrella/", since });
+    for (const call of [undo, revert]) {
+      await rejectsWith("TENANT_ERASED", call());
+    }
+    await assertClosed(kv, "umbrella");
+    await kv.tenants.reopen("umbrella");
+    assertEquals((await revert()).reverted, 1);
+  }),
+
+  "a revert of all tenants leaves out the erased ones, and names each once":
+    inEachLayout(async (kv) => {
+      const keys = ["t1/a", "t2", "t3/a", "t5/a"];
+      // The keys of t2 fill more than a page.
+      const erased = [
+        "t4/a",
+        ...Array.from({ length: 150 }, (_, at) => `t2/${at}`),
+      ];
+      await Promise.all([...keys, ...erased].map((key) => kv.put(key, "")));
+      const since = await passedMoment(kv);
+      for (const tenant of ["t2", "t4"]) await kv.tenants.erase(tenant);
+      await kv.deleteRange({ prefix: "" });
+      const { reverted, refused } = await new History(kv)
+        .revert({ prefix: "", since, deletedOnly: true });
+      assertEquals([reverted, await keysOf(kv, "")], [keys.length, keys]);
+      assertEquals(
+        refused.map(({ key, error }) => `${key} ${error.code}`).sort(),
+        ["t2/ TENANT_ERASED", "t4/ TENANT_ERASED"],
+      );
+    }),
+
+  async "the printed way back opens the name, while the history has the keys"(
+    kv,
+    cluster,
+  ) {
+    const dkv = new CommandLine(cluster);
+    const erase = async () =>
+      (await dkv.run("tenant erase initech --yes")).wayBack.replace("dkv ", "");
+    await kv.put("initech/a", "");
+    const line = await erase();
+    await dkv.exits(line.replace("--reopen", ""), 4, /tenant reopen/);
+    await dkv.exits(line.replace("initech/", "initech/a/"), 2, /whole tenant/);
+    await dkv.prints(`${line} --dry-run`, "1 key would be reverted\n");
+    await assertClosed(kv, "initech");
+    await dkv.prints(line, "1 key reverted\n");
+    const { revision } = await kv.put("initech/b", "");
+
+    await erase();
+    await dkv.prints("compact --yes");
+    const late =
+      `revert --deleted --reopen --prefix initech/ --revision ${revision}`;
+    await dkv.exits(late, 4, /REVISION_COMPACTED/);
+    await assertClosed(kv, "initech");
+  },
 
   async "a full quota allows the erase, and has all its room afterwards"(
     _,
@@ -145,7 +194,7 @@ clientSteps("erased tenants", {
     await kv.put("globex/a", "");
   },
 
-  async "a name stays closed through a split and a clear, and opens with the end of its history"(
+  async "a name stays closed through a split, a clear, a restore and a compaction"(
     _,
     cluster,
   ) {
@@ -179,7 +228,11 @@ clientSteps("erased tenants", {
     await dkv.prints("compact --database desk --yes");
     for (const client of [kv, copy]) {
       assertEquals(await keysOf(client, ""), []);
-      for (const tenant of tenants) await client.put(`${tenant}/a`, "");
+      for (const tenant of tenants) {
+        await assertClosed(client, tenant);
+        await client.tenants.reopen(tenant);
+        await client.put(`${tenant}/a`, "");
+      }
     }
   },
 });

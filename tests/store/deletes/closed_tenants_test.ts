@@ -55,14 +55,32 @@ const limits = { ...LIMITS, queryDeleteBatchKeys: 2 };
 
 const erase = (tenant: string): Request => ({ type: "eraseTenant", tenant });
 const reopen = (tenant: string): Request => ({ type: "reopenTenant", tenant });
+const INDEX_OF_ACME: Request = {
+  type: "createIndexes",
+  indexes: [{
+    prefix: "acme/",
+    name: "n",
+    fields: ["n"],
+    unique: false,
+    where: [],
+  }],
+};
 const lock = (name: string) =>
   put(candidateKey({ name, lease: 1n, holder: "" }));
+
+/** The rules in the log entries of two cluster versions. */
+const VERSION_15 = { closesErasedTenants: true };
+const VERSION_16 = { ...VERSION_15, keepsTenantsClosed: true };
 
 class Shard {
   rows = new FakeRows();
   initial: InitialShard = WHOLE;
   store = this.load(EMPTY_STATE);
-  stamp: Partial<CommandBatch> = { closesErasedTenants: true };
+  stamp: Partial<CommandBatch>;
+
+  constructor(stamp: Partial<CommandBatch> = VERSION_16) {
+    this.stamp = stamp;
+  }
 
   load(state = this.store.state): Store {
     const options = { state, limits, initialShard: this.initial };
@@ -143,13 +161,14 @@ function additionsTo(tenant: string, key: string): Request[] {
 
 /** A shard, and the names that must be closed in it. */
 class World {
-  readonly shard = new Shard();
-  /** The revision whose compaction opens each closed name; Infinity during an erase. */
+  readonly shard: Shard;
+  /** For each closed name, the revision at which its erase has ended; Infinity until then. */
   readonly #closed = new Map<string, number>();
   readonly #random: Random;
   #tenants = TENANTS;
 
-  constructor(random: Random) {
+  constructor(random: Random, rules: Partial<CommandBatch>) {
+    this.shard = new Shard(rules);
     this.#random = random;
   }
 
@@ -166,7 +185,8 @@ class World {
     ]);
     steps[name]!();
     for (const [tenant, revision] of this.#closed) {
-      if (revision <= this.shard.store.compactRevision) {
+      const { stamp, store } = this.shard;
+      if (!stamp.keepsTenantsClosed && revision <= store.compactRevision) {
         this.#closed.delete(tenant);
       }
     }
@@ -179,6 +199,11 @@ class World {
     const closed = this.#closed, random = this.#random;
     const succeed = (request: Request) =>
       assertEquals(shard.outcomes(request), ["ok"]);
+    const isFinal = shard.stamp.keepsTenantsClosed && closed.has(tenant);
+    const revert = (transaction: ReturnType<typeof transact>) =>
+      assertEquals(shard.outcomes({ type: "revert", transaction }), [
+        isFinal ? "TENANT_ERASED" : "ok",
+      ]);
     return {
       add() {
         succeed(put("source"));
@@ -204,16 +229,13 @@ class World {
         closed.delete(tenant);
       },
       revert() {
-        succeed({ type: "revert", transaction: transact(put(key)) });
-        closed.delete(tenant);
+        revert(transact(put(key)));
+        if (!isFinal) closed.delete(tenant);
       },
       "revert without a put"() {
         const never = { key, relation: "less", version: 0 } as const;
         const spared = { ...transact(put(key)), compares: [never] };
-        succeed({
-          type: "revert",
-          transaction: transact(spared, del(`${tenant}/a0`)),
-        });
+        revert(transact(spared, del(`${tenant}/a0`)));
       },
       compact: () =>
         shard.apply(
@@ -249,24 +271,63 @@ class World {
       assertEquals(shard.outcomes(probe), [expected], tenant);
       const opensAt = this.#closed.get(tenant) ?? Infinity;
       if (opensAt === Infinity) continue;
-      // A watch from the revision that opens the name would see the changes of that revision.
-      assertEquals(shard.keys(`${tenant}/`, opensAt - 1), []);
       assertEquals(shard.keys(`${tenant}/`), []);
+      if (opensAt <= shard.store.compactRevision) continue;
+      // A watch from the revision of the mark would see the changes of that revision.
+      assertEquals(shard.keys(`${tenant}/`, opensAt - 1), []);
     }
   }
 }
 
-Deno.test("closed tenants: a name is closed from its erase until its history has ended, or its keys return", () => {
+function checkWorlds(rules: Partial<CommandBatch>): void {
   const seen = new Set<string>();
   for (let seed = 1; seed <= 20; seed++) {
-    const world = new World(new Random(seed, "closed tenants"));
+    const world = new World(new Random(seed, "closed tenants"), rules);
     for (let step = 0; step < 150; step++) seen.add(world.step());
   }
   assertEquals(seen.size, 2 * 10);
+}
+
+Deno.test("closed tenants: a name is closed from its erase until it is reopened", () => {
+  checkWorlds(VERSION_16);
 });
 
-Deno.test("closed tenants: the name stays closed while an erase is unfinished, however old", () => {
-  const shard = new Shard();
+Deno.test("closed tenants: in cluster version 15, a name opens when its history ends, or its keys return", () => {
+  checkWorlds(VERSION_15);
+});
+
+Deno.test("closed tenants: a name that is closed at the upgrade stays closed, and an opened name stays open", () => {
+  const shard = new Shard(VERSION_15);
+  shard.apply(erase("opened"));
+  shard.compactAll();
+  shard.apply(erase("closed"));
+  shard.stamp = VERSION_16;
+  shard.compactAll();
+  assertEquals(shard.outcomes(put("opened/a"), put("closed/a")), [
+    "ok",
+    "TENANT_ERASED",
+  ]);
+});
+
+Deno.test("closed tenants: a second erase that deletes something moves the mark behind its deletes", () => {
+  const shard = new Shard(VERSION_15);
+  // A closed tenant still takes indexes, which the second erase drops.
+  assertEquals(shard.outcomes(erase("acme"), INDEX_OF_ACME), ["ok", "ok"]);
+  const { revision: withIndex } = shard.store;
+  assertEquals(
+    shard.outcomes(erase("acme"), compact(withIndex), put("acme/a")),
+    [
+      "ok",
+      "ok",
+      "TENANT_ERASED",
+    ],
+  );
+  const mark = shard.store.keys.get(markKey("acme/"), 0)!;
+  assertEquals(mark.modRevision, shard.store.revision);
+});
+
+Deno.test("closed tenants: in cluster version 15, an unfinished erase keeps the name closed, however old", () => {
+  const shard = new Shard(VERSION_15);
   shard.outcomes(...KEYS.map((key) => put(`acme/${key}`)), erase("acme"));
   shard.compactAll();
   shard.restore();
@@ -307,20 +368,27 @@ Deno.test("closed tenants: a schedule that an unfinished erase hasn't reached ad
   );
 });
 
-Deno.test("closed tenants: an undo of the erase opens the name", () => {
-  const shard = new Shard();
-  shard.apply(put("acme/a"));
-  const revision = shard.store.revision + 1;
+Deno.test("closed tenants: an undo of the erase is refused, but opened the name in cluster version 15", () => {
   const keys = [{ key: "acme/a", value: bytes("v"), lease: 0n }];
-  assertEquals(
-    shard.outcomes(erase("acme"), put("acme/b"), {
+  for (
+    const [rules, expected, left] of [
+      [VERSION_16, "TENANT_ERASED", []],
+      [VERSION_15, "ok", ["acme/a", "acme/b"]],
+    ] as const
+  ) {
+    const shard = new Shard(rules);
+    shard.apply(put("acme/a"));
+    const undo = {
       type: "undo",
-      revision,
+      revision: shard.store.revision + 1,
       keys,
-    }, put("acme/b")),
-    ["ok", "TENANT_ERASED", "ok", "ok"],
-  );
-  assertEquals(shard.keys("acme/"), ["acme/a", "acme/b"]);
+    } as const;
+    assertEquals(
+      shard.outcomes(erase("acme"), put("acme/b"), undo, put("acme/b")),
+      ["ok", "TENANT_ERASED", expected, expected],
+    );
+    assertEquals(shard.keys("acme/"), [...left]);
+  }
 });
 
 Deno.test("closed tenants: keys, locks and queues that only have the tenant's name stay open", () => {
@@ -352,7 +420,7 @@ Deno.test("closed tenants: Deno KV's writes add no key, and its deletes go on", 
   assertEquals(shard.keys("denokv/"), []);
 });
 
-Deno.test("closed tenants: a mark takes no quota, keeps no restore out, and leaves with two compactions", () => {
+Deno.test("closed tenants: a mark takes no quota, keeps no restore out, and leaves no trace once it is reopened", () => {
   const shard = new Shard();
   shard.outcomes(put("acme/a"), erase("acme"));
   assertEquals(shard.store.usage.quotaKeys, 0);
@@ -360,11 +428,12 @@ Deno.test("closed tenants: a mark takes no quota, keeps no restore out, and leav
   shard.apply(erase("acme"));
   assertEquals(shard.store.revision, revision);
   shard.compactAll();
+  shard.outcomes(reopen("acme"), put("other"));
   shard.compactAll();
-  assertEquals([shard.rows.size, shard.store.usage.quotaKeys], [0, 0]);
+  assertEquals([shard.rows.size, shard.store.usage.quotaKeys], [1, 1]);
   assert(!JSON.stringify(shard.store.state).includes("acme"));
 
-  shard.apply(erase("acme"));
+  shard.outcomes(del("other"), erase("acme"));
   const [step] = restoreSteps(new Shard(), { id: "copy", revision: 100 });
   assertEquals(shard.outcomes({ type: "restore", step: step! }), ["ok"]);
   assertEquals(shard.store.usage.quotaKeys, 0);
@@ -372,7 +441,7 @@ Deno.test("closed tenants: a mark takes no quota, keeps no restore out, and leav
 
 Deno.test("closed tenants: full disks close and open names, and a compaction without room writes nothing", () => {
   assertEquals(spaceNeedOf(checkRequest(reopen("acme"), LIMITS)), "delete");
-  const shard = new Shard();
+  const shard = new Shard(VERSION_15);
   shard.apply(put("acme/a"));
   shard.stamp = { ...shard.stamp, isFull: true, deleteBytesMax: 1 };
   assertEquals(shard.outcomes(erase("acme"), put("acme/a")), [
@@ -387,8 +456,7 @@ Deno.test("closed tenants: full disks close and open names, and a compaction wit
 });
 
 Deno.test("closed tenants: the erase in a log entry of cluster version 14 closes no name", () => {
-  const shard = new Shard();
-  shard.stamp = {};
+  const shard = new Shard({});
   assertEquals(shard.outcomes(erase("acme"), put("acme/a")), ["ok", "ok"]);
   assertEquals(shard.keys(MARKS), []);
 });

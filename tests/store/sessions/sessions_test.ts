@@ -23,6 +23,7 @@ class Replica implements Disposable {
   readonly rows = new SqliteRows({ path: ":memory:" });
   readonly digest = new Digest(0);
   readonly limits: StoreLimits;
+  readonly rules = { isFull: false };
   readonly mvcc = { revision: 0, compactRevision: 0, get: () => null };
   sessions: Sessions;
 
@@ -92,7 +93,7 @@ Deno.test("sessions: 1,000 new clients a second can write, and retry for a minut
   );
   assertEquals(retried.slice(50), sent.slice(50).map(({ result }) => result));
   assertEquals(replica.mvcc.revision, 65_000);
-  replica.sessions.isFull = true;
+  replica.rules.isFull = true;
   const second = { ...sent.at(-1)!.writeId, sequence: 2 };
   assertEquals(replica.apply([second]).map(outcome), ["ok"], "On a full disk");
   const { usedBytes, file: { bytes } } = replica.rows;
@@ -106,7 +107,7 @@ Deno.test("sessions: 1,000 new clients a second can write, and retry for a minut
 Deno.test("sessions: a full disk admits some new clients, however many there were before", () => {
   using replica = new Replica({ fullSessionsMax: 2 });
   replica.apply(replica.newClients(10));
-  replica.sessions.isFull = true;
+  replica.rules.isFull = true;
   const outcomes = () => replica.apply(replica.newClients(2)).map(outcome);
   assertEquals(outcomes(), ["ok", "ok"]);
   assertEquals(outcomes(), ["OVERLOADED", "OVERLOADED"]);

@@ -1,0 +1,37 @@
+/**
+ * What a log entry says about how its commands must be applied. The leader decides that, and not
+ * each replica, so that all replicas and every replay get the same results. `CommandBatch` in
+ * `proto/entry.proto` explains each field.
+ *
+ * @module
+ */
+
+import type { CommandBatch } from "../proto/generated/entry.ts";
+
+/** The store has one such record, which all parts share, and which each log entry overwrites. */
+export interface LogEntryRules {
+  /** The disks or the quota have no room. */
+  readonly isFull: boolean;
+  /** The disks have no room even for deletes. */
+  readonly isExpiryPaused: boolean;
+  /** The most that one revision may delete, for lack of disk space; usually Infinity. */
+  readonly deleteBytesMax: number;
+  /** An index for all tenants accepts a write with a fault that the record has already. */
+  readonly toleratesOldFaults: boolean;
+  /** An erase closes the name of its tenant. */
+  readonly closesErasedTenants: boolean;
+  /** Only `reopenTenant` opens a closed name. */
+  readonly keepsTenantsClosed: boolean;
+}
+
+/** The rules of a log entry. An entry that lacks a field is from before that rule. */
+export function rulesOf(batch: CommandBatch | null): LogEntryRules {
+  return {
+    isFull: batch?.isFull ?? false,
+    isExpiryPaused: batch?.isExpiryPaused ?? false,
+    deleteBytesMax: batch?.deleteBytesMax || Infinity,
+    toleratesOldFaults: batch?.toleratesOldFaults ?? false,
+    closesErasedTenants: batch?.closesErasedTenants ?? false,
+    keepsTenantsClosed: batch?.keepsTenantsClosed ?? false,
+  };
+}
