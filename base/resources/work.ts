@@ -31,6 +31,10 @@ export const WORK = {
   writtenByte: 1 / 512,
   parsedByte: 1 / 512,
   encodedByte: 1 / 64,
+  /** Dividing one code unit of a text into words. */
+  dividedCharacter: 1 / 256,
+  /** Comparing a word of a record with a word of a search. */
+  comparedWord: 1 / 1024,
 } as const;
 
 /** A step works on at most this many keys, or units of other work: a few milliseconds. */

@@ -19,6 +19,7 @@ import { type KeyReader, requestsOf } from "../key_reader.ts";
 import type {
   IndexDefinition,
   IndexFilter,
+  Searched,
 } from "../operations/index_query.ts";
 import type { GetOptions } from "../operations/operation.ts";
 
@@ -26,7 +27,9 @@ import type { GetOptions } from "../operations/operation.ts";
 export interface StoredScanOptions
   extends GetOptions, Pick<ScanRead, "onPassed" | "onThrottled"> {
   /** The keys to scan, or the query of an index. */
-  readonly records: Keys | IndexFilter & { readonly index: IndexDefinition };
+  readonly records:
+    | Keys
+    | IndexFilter & Searched & { readonly index: IndexDefinition };
   readonly conditions: readonly ConditionMessage[];
   readonly reverse?: boolean | undefined;
   readonly limit?: number | undefined;

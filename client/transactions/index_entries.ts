@@ -35,7 +35,7 @@ export class IndexChanges {
   /** The entries of the records that the run has put. */
   readonly added: WrittenKeys<OwnIndexEntry>;
   readonly #writes: Writes;
-  /** Any query of the index. */
+  /** Any query of the index that has the same search. */
   readonly #selection: IndexSelection;
   /** The stored entries of the written records, as far as the run knows these records. */
   readonly #removed: WrittenKeys<IndexEntry>;

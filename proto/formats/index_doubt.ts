@@ -58,8 +58,10 @@ export function hasGaps(kind: string): boolean {
 }
 
 /** All paths of an index, in the order in which gaps number them. */
-export function gapPathsOf({ paths, conditions }: EntryRules): PropertyPath[] {
-  return [...paths, ...conditions.map(({ path }) => path)];
+export function gapPathsOf(
+  { paths, conditions, words }: EntryRules,
+): PropertyPath[] {
+  return [...paths, ...conditions.map(({ path }) => path), ...words];
 }
 
 /**

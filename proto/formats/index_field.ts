@@ -12,11 +12,42 @@
  * In a stored index, a minus is part of the property's name. The suffix can't be part of a name,
  * because a path has no empty part.
  *
+ * In an index of words, the first value of each entry is a word. So the first field names the
+ * texts, as in `subject..body..words`. A node that doesn't know such indexes refuses that field for
+ * its empty parts, whereas it would ignore a new member of the message.
+ *
  * @module
  */
 
 /** Follows the path of a descending field in the message `Index`. */
 const DESCENDING_SUFFIX = "..desc";
+/** Ends the first field of an index of words. */
+const WORDS_SUFFIX = "..words";
+
+interface Fields {
+  readonly fields: readonly string[];
+}
+
+/** The first field of an index of the words at these paths. */
+export function wordsField(paths: readonly string[]): string {
+  return paths.join("..") + WORDS_SUFFIX;
+}
+
+/** True if the message `Index` is an index of words. */
+export function hasWords({ fields }: Fields): boolean {
+  return fields[0]?.endsWith(WORDS_SUFFIX) ?? false;
+}
+
+/** Reverses {@linkcode wordsField}. Empty for an ordinary index. */
+export function wordPathsOf(index: Fields): string[] {
+  if (!hasWords(index)) return [];
+  return index.fields[0]!.slice(0, -WORDS_SUFFIX.length).split("..");
+}
+
+/** The fields by which the message `Index` sorts its records: all but the field of its words. */
+export function sortFieldsOf(index: Fields): readonly string[] {
+  return hasWords(index) ? index.fields.slice(1) : index.fields;
+}
 
 /** True if a field of the message `Index` sorts downwards. */
 export function isDescending(field: string): boolean {

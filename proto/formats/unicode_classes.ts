@@ -83,8 +83,8 @@ export function isWordCharacter(character: string): boolean {
 
 /**
  * Replaces each character that has marks after it, together with these marks. The vowels and the
- * final consonants of Korean syllables count as marks. A series ends after 30 marks, as in Unicode's
- * Stream-Safe Text Format, because sorting a longer series takes quadratic time.
+ * final consonants of Korean syllables count as marks. A series ends after 30 marks, as in
+ * Unicode's Stream-Safe Text Format, because sorting a longer series takes quadratic time.
  */
 export function replaceMarked(
   text: string,

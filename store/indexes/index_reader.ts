@@ -9,7 +9,8 @@ import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { isSameIndex } from "../../proto/formats/index_definition.ts";
-import { fieldText } from "../../proto/formats/index_field.ts";
+import { fieldText, sortFieldsOf } from "../../proto/formats/index_field.ts";
+import { optionTexts } from "../../proto/formats/index_text.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
 import {
   readStoredIndex,
@@ -183,15 +184,13 @@ export function decodeDefinition(value: Uint8Array): StoredIndex {
 }
 
 /** Says what tells an index from other indexes with its prefix and name: `city,age (unique)`. */
-function describeFields(
-  { fields, unique, ignoreCase, where = [] }: Index,
-): string {
-  const options = [unique ? "unique" : "not unique"];
-  if (ignoreCase) options.push("ignores case");
-  for (const { field, equals } of where) {
-    options.push(`where ${field}=${equals}`);
-  }
-  return `${fields.map(fieldText).join()} (${options.join(", ")})`;
+function describeFields(index: Index): string {
+  const options = [
+    index.unique ? "unique" : "not unique",
+    ...optionTexts(index),
+  ];
+  const fields = sortFieldsOf(index).map(fieldText).join() || "the key";
+  return `${fields} (${options.join(", ")})`;
 }
 
 function describeNamesakes(namesakes: readonly StoredIndex[]): string {

@@ -29,7 +29,12 @@ import {
 import type { Mvcc } from "../versions/mvcc.ts";
 import { type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { filterOf } from "../indexes/bound_operators.ts";
-import { queryAccess, workToEncode, workToFind } from "../reads/index_query.ts";
+import {
+  checkHasNoSearch,
+  queryAccess,
+  workToEncode,
+  workToFind,
+} from "../reads/index_query.ts";
 import { refuseWriteId } from "../validate.ts";
 import { checkNames } from "./change_indexes.ts";
 import type { CommandDefinition } from "./definition.ts";
@@ -44,6 +49,7 @@ export const DELETE_MATCHES: CommandDefinition<
   check(request) {
     refuseWriteId(request);
     checkNames(request.range.index);
+    checkHasNoSearch(request.range);
     if (request.only !== undefined) {
       checkSeen(request.only, request.range.index);
     }

@@ -6,7 +6,11 @@
 
 import { DkvError } from "../../base/errors.ts";
 import type { QueryRequest } from "../../proto/generated/kvstore.ts";
-import { queryIndex, recordsAccess } from "../reads/index_query.ts";
+import {
+  checkHasNoSearch,
+  queryIndex,
+  recordsAccess,
+} from "../reads/index_query.ts";
 import { type ErrorResult, errorResult, resultBytes } from "../result.ts";
 import { isRefusal } from "../rows.ts";
 import type { OperationDefinition } from "./definition.ts";
@@ -15,8 +19,9 @@ import { checkCount, checkRevision, refuseReadOptions } from "../validate.ts";
 
 /** Checks a query that isn't part of a transaction. Its values are checked when it runs. */
 export function checkQuery(
-  { limit, offset = 0, revision, check }: QueryRequest,
+  { range, limit, offset = 0, revision, check }: QueryRequest,
 ): void {
+  checkHasNoSearch(range);
   if (check !== undefined) checkIndexCheck(check);
   checkCount("limit", limit);
   checkCount("offset", offset);

@@ -628,7 +628,7 @@ function unknownRole(role: string): ErrorResult {
   return errorResult("ROLE_NOT_FOUND", `Role not found: ${role}`);
 }
 
-/** A new credential ends all logins, so the user needs no list of those that were logged out. */
+/** A new credential ends all logins, so the user needs no list of ended logins. */
 function withCredential(
   { revokedLogins: _, ...user }: User,
   credential: number,

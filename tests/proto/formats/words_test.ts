@@ -65,7 +65,7 @@ Deno.test("words: a long text has the same words in pieces", async () => {
     (middle, filler, shift) => {
       const text = filler.repeat(PIECE_LENGTH - shift) + middle;
       const reader = new WordReader(text, 32), words = [];
-      while (reader.nextLength > 0) words.push(...reader.next());
+      while (!reader.isDone) words.push(...reader.next());
       assertEquals(words, wordsOf(text).map((word) => word.slice(0, 32)));
     },
   );

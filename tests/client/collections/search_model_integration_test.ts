@@ -1,0 +1,243 @@
+/**
+ * Compares searches with a plain model on three nodes, across a build, a split and a restore. The
+ * model divides no text: each text is made from a list of words, which the model keeps.
+ */
+
+import { assert, assertEquals, assertGreater } from "@std/assert";
+import * as fc from "fast-check";
+import "../../harness/seed.ts";
+import {
+  type Client,
+  connect,
+  type Keyspace,
+  unchecked,
+} from "../../../client/client.ts";
+import { CommandLine } from "../../cli/command_line.ts";
+import { clientSteps, create } from "../helpers.ts";
+
+const LONG = "x".repeat(32);
+/** Each word, and other ways to spell it. */
+const SPELLINGS: Readonly<Record<string, readonly string[]>> = {
+  printer: ["Printer", "PRINTER"],
+  print: ["prínt"],
+  fire: ["ﬁre"],
+  file: ["FILE"],
+  cafe: ["café", "cafe\u0301", "CAFÉ"],
+  strasse: ["Straße"],
+  inv: ["INV"],
+  2041: ["２０４１"],
+  20410: [],
+  打: [],
+  印: [],
+  [LONG]: [],
+  [`${LONG}a`]: [],
+  [`${LONG}b`]: [],
+};
+const TENANTS = ["ann", "bob", "cat", "dan"];
+/** A record with one of these lists has too many words, or begins too many with `w`. */
+const FILLERS = [4100, 300].map((length) =>
+  Array.from({ length }, (_, n) => `w${n}`)
+);
+
+interface Ticket {
+  subject: string;
+  notes?: { text: string }[] | undefined;
+  teams: number[];
+  at: number;
+}
+
+/** A ticket, and the words of each of its texts. */
+interface Known {
+  readonly ticket: Ticket;
+  readonly texts: readonly (readonly string[])[];
+}
+
+const WORD = fc.constantFrom(...Object.keys(SPELLINGS)).chain((word) =>
+  fc.record({
+    word: fc.constant(word),
+    typed: fc.constantFrom(word, ...SPELLINGS[word]!),
+  })
+);
+const TEXT = fc.tuple(
+  fc.array(WORD, { maxLength: 6 }),
+  fc.constantFrom(" ", "-", ", ", "\n", "’"),
+  fc.nat(40).map((n) => FILLERS[n] ?? []),
+).map(([words, separator, filler]) => ({
+  words: [...filler, ...words.map(({ word }) => word)],
+  text: [...filler, ...words.map(({ typed }) => typed)].join(separator),
+}));
+const KNOWN = fc.tuple(
+  fc.array(TEXT, { minLength: 1, maxLength: 3 }),
+  fc.uniqueArray(fc.nat(3), { minLength: 1, maxLength: 2 }),
+  fc.nat(20),
+).map(([[subject, ...notes], teams, at]): Known => ({
+  ticket: {
+    subject: subject!.text,
+    ...notes.length > 0 && { notes: notes.map(({ text }) => ({ text })) },
+    teams,
+    at,
+  },
+  texts: [subject!, ...notes].map(({ words }) => words),
+}));
+const CHANGE = fc.record({
+  tenant: fc.constantFrom(...TENANTS),
+  key: fc.nat(59).map((n) => `${n}`.padStart(2, "0")),
+  known: fc.option(KNOWN, { freq: 6 }),
+});
+const QUERY = fc.record({
+  tenant: fc.constantFrom(...TENANTS),
+  phrases: fc.array(fc.array(WORD, { minLength: 1, maxLength: 2 }), {
+    maxLength: 2,
+  }),
+  beginning: fc.constantFrom("", "p", "printe", "fi", "20", "w", "w29", LONG),
+  teams: fc.option(fc.uniqueArray(fc.nat(3), { minLength: 1, maxLength: 3 })),
+  reverse: fc.boolean(),
+  limit: fc.integer({ min: 1, max: 9 }),
+});
+
+type Query = typeof QUERY extends fc.Arbitrary<infer Value> ? Value : never;
+type Change = typeof CHANGE extends fc.Arbitrary<infer Value> ? Value : never;
+/** The records by their whole keys. */
+type Model = Map<string, Known>;
+
+const WORDS = ["subject", "notes.text"] as const;
+const INDEXES = {
+  text: { words: WORDS, fields: ["-at"] },
+  ofTeam: { words: WORDS, fields: ["teams", "-at"] },
+} as const;
+
+function ticketsOf(kv: Client) {
+  return kv.tenants.collection("ticket/", unchecked<Ticket>(), {
+    indexes: INDEXES,
+  });
+}
+
+function searchOf({ phrases, beginning }: Query): string {
+  const typed = phrases.map((words) => words.map(({ typed }) => typed));
+  return typed.map((words) => `${words.join("-")} `).join("") + beginning;
+}
+
+function expectedKeys(model: Model, query: Query): string[] {
+  const { tenant, phrases, beginning, teams, reverse } = query;
+  const parts = phrases.map((words) =>
+    ` ${words.map(({ word }) => word).join(" ")} `
+  );
+  if (beginning !== "") parts.push(` ${beginning}`);
+  const keys = [...model].filter(([key, { ticket, texts }]) =>
+    key.startsWith(`${tenant}/`) && parts.length > 0 &&
+    (teams?.some((team) => ticket.teams.includes(team)) ?? true) &&
+    parts.every((part) =>
+      texts.some((words) => ` ${words.join(" ")} `.includes(part))
+    )
+  ).sort(([a, x], [b, y]) => y.ticket.at - x.ticket.at || (a < b ? -1 : 1))
+    .map(([key]) => key.split("/").at(-1)!);
+  return reverse ? keys.reverse() : keys;
+}
+
+function changeModel(model: Model, { tenant, key, known }: Change): void {
+  if (known === null) model.delete(`${tenant}/ticket/${key}`);
+  else model.set(`${tenant}/ticket/${key}`, known);
+}
+
+/** Writes as a program that knows no index. */
+async function change(kv: Keyspace, model: Model, changes: readonly Change[]) {
+  await Promise.all(changes.map((change) => {
+    changeModel(model, change);
+    const key = `${change.tenant}/ticket/${change.key}`;
+    return change.known
+      ? kv.put(key, JSON.stringify(change.known.ticket))
+      : kv.delete(key);
+  }));
+}
+
+/** Returns how many records the searches have found. */
+async function compare(kv: Client, model: Model, queries: readonly Query[]) {
+  let found = 0;
+  for (const query of queries) {
+    const { tenant, teams, reverse, limit } = query;
+    const tickets = ticketsOf(kv).of(tenant), search = searchOf(query);
+    const expected = expectedKeys(model, query), keys: string[] = [];
+    const message = JSON.stringify(query);
+    for (let cursor: string | null = ""; cursor !== null;) {
+      const options = { search, reverse, limit, cursor };
+      const page: {
+        entries: readonly { key: string }[];
+        cursor: string | null;
+      } = await (teams
+        ? tickets.by("ofTeam").page({ ...options, anyOf: teams })
+        : tickets.by("text").page(options));
+      keys.push(...page.entries.map(({ key }) =>
+        key
+      ));
+      assert(page.cursor === null || page.entries.length === limit, message);
+      cursor = page.cursor;
+    }
+    assertEquals(keys, expected, message);
+    const count = teams
+      ? tickets.by("ofTeam").count({ search, anyOf: teams })
+      : tickets.by("text").count({ search });
+    assertEquals(await count, expected.length, message);
+    found += expected.length;
+  }
+  return found;
+}
+
+/** Each transaction changes a record, searches, and must commit at its first attempt. */
+async function compareInTransactions(
+  kv: Client,
+  model: Model,
+  steps: readonly [Query, Change][],
+) {
+  for (const [{ tenant, ...rest }, { key, known }] of steps) {
+    const query = { ...rest, tenant, teams: null }, { reverse } = query;
+    changeModel(model, { tenant, key, known });
+    let attempts = 0;
+    const keys = await kv.tenants.of(tenant).transaction(async (tx) => {
+      attempts++;
+      const tickets = ticketsOf(kv).of(tenant).in(tx);
+      await (known ? tickets.put(key, known.ticket) : tickets.delete(key));
+      const list = tickets.by("text").list({
+        search: searchOf(query),
+        reverse,
+      });
+      return await Array.fromAsync(list, ({ key }) => key);
+    });
+    assertEquals([keys, attempts], [expectedKeys(model, query), 1]);
+  }
+}
+
+clientSteps("searches", {
+  async "agree with a model across a build, a split and a restore"(
+    admin,
+    cluster,
+  ) {
+    await using kv = await create(cluster, "desk", { shards: 1 });
+    const model: Model = new Map();
+    const changes = await fc.sample(CHANGE, { numRuns: 500 });
+    const queries = await fc.sample(QUERY, { numRuns: 160 });
+    const some = (count: number) => changes.splice(0, count);
+    await change(kv, model, some(300));
+    await Promise.all([ticketsOf(kv).ready(), change(kv, model, some(80))]);
+    let found = await compare(kv, model, queries.splice(0, 50));
+    await compareInTransactions(
+      kv,
+      model,
+      some(20).map((change) => [queries.pop()!, change]),
+    );
+
+    const splitting = admin.databases.split("desk", { shards: 3 });
+    await Promise.all([splitting, change(kv, model, some(50))]);
+    found += await compare(kv, model, queries.splice(0, 45));
+
+    const dkv = new CommandLine(cluster), file = cluster.path("desk.backup");
+    await dkv.prints(`backup ${file} --timeout 60s`);
+    await dkv.prints(`restore ${file} --database desk --as copy --timeout 60s`);
+    await using copy = await connect(cluster.addresses, {
+      database: "copy",
+      timeoutMs: 60_000,
+    });
+    await change(copy, model, some(50));
+    found += await compare(copy, model, queries);
+    assertGreater(found, 300);
+  },
+}, { nodes: 3, inProcess: true });
