@@ -12,6 +12,7 @@
  * @module
  */
 
+import { NO_BYTES } from "../base/encoding/protobuf.ts";
 import { FieldPicker } from "../proto/formats/field_picker.ts";
 import { mayBeRecord } from "../proto/formats/record_fields.ts";
 
@@ -29,6 +30,8 @@ const SPACE = 0x20;
 const SLOTS = 4 * ROWS_MAX;
 /** From this length on, native code copies a text faster than a loop. */
 const NATIVE_BYTES_MIN = 64;
+/** Finds no field, but builds values. */
+const NO_PICKER = new FieldPicker([]);
 
 interface Column {
   readonly codes: Uint8Array;
@@ -72,18 +75,23 @@ export function columnsNamed(
   return { names, columns: named, kinds };
 }
 
-/** Makes columns. The caller sets each row once, in any order. */
+/**
+ * Makes the columns of one batch after another. It keeps its buffers, which are slow to allocate.
+ */
 export class FieldWriter {
-  readonly #names: readonly string[];
-  readonly #picker: FieldPicker;
-  readonly #columns: readonly ColumnWriter[];
-  readonly #kinds: Uint8Array;
+  readonly #columns: ColumnWriter[] = [];
+  #names: readonly string[] = [];
+  #picker = NO_PICKER;
+  #kinds = NO_BYTES;
 
-  constructor(names: readonly string[], rows: number) {
+  /** Begins new columns. The caller then sets each row once, in any order. */
+  begin(names: readonly string[], rows: number): void {
     this.#names = names;
     this.#picker = new FieldPicker(names);
-    this.#columns = names.map(() => new ColumnWriter(rows));
     this.#kinds = new Uint8Array(rows);
+    for (let at = 0; at < names.length; at++) {
+      (this.#columns[at] ??= new ColumnWriter()).begin(rows);
+    }
   }
 
   /** Takes a row's fields from a stored value. Returns their size. */
@@ -95,7 +103,7 @@ export class FieldWriter {
       return 0;
     }
     let bytes = 0;
-    for (let at = 0; at < columns.length; at++) {
+    for (let at = 0; at < this.#names.length; at++) {
       const start = spans[2 * at]!, end = spans[2 * at + 1]!;
       columns[at]!.set(row, value, start, end);
       bytes += end - start;
@@ -118,23 +126,24 @@ export class FieldWriter {
   }
 
   finish(): FieldColumns {
-    const columns = this.#columns.map((column) => column.finish());
+    const columns = this.#names.map((_, at) => this.#columns[at]!.finish());
     return { names: this.#names, columns, kinds: this.#kinds };
   }
 }
 
 class ColumnWriter {
-  readonly #codes: Uint8Array;
+  #codes = NO_BYTES;
   #texts = new Uint8Array(SLOTS);
-  readonly #starts = [0];
+  #starts = [0];
   /**
-   * By the hash of a text, the last code with that hash. After a collision, a text is stored again,
-   * so no choice of values can make the writer slow.
+   * By the hash of a text, the code that may have this text. After a collision, a text is stored
+   * again, so no choice of values can make the writer slow.
    */
   readonly #slots = new Uint8Array(SLOTS);
 
-  constructor(rows: number) {
+  begin(rows: number): void {
     this.#codes = new Uint8Array(rows);
+    this.#starts = [0];
   }
 
   set(row: number, bytes: Uint8Array, start: number, end: number): void {
@@ -178,7 +187,6 @@ class ColumnWriter {
 /** Reads the rows of columns. It builds each distinct value once, when a row first needs it. */
 export class FieldReader {
   readonly #columns: readonly Column[];
-  readonly #picker = new FieldPicker([]);
   /** For each column, the values by their codes. */
   readonly #values: unknown[][];
   readonly #fields: unknown[];
@@ -210,7 +218,7 @@ export class FieldReader {
       if (value === undefined) {
         const start = starts[code]!, end = starts[code + 1]! - 1;
         if (end > start) {
-          value = values[code] = this.#picker.build(texts, { start, end });
+          value = values[code] = NO_PICKER.build(texts, { start, end });
         }
       }
       fields[at] = value;

@@ -14,7 +14,8 @@ const encoder = new TextEncoder();
 
 /** Picks as a scan does: into columns, and out of them. */
 function pick(bytes: Uint8Array) {
-  const writer = new FieldWriter(NAMES, 1);
+  const writer = new FieldWriter();
+  writer.begin(NAMES, 1);
   writer.pick(0, bytes);
   const fields = writer.finish();
   const isPicked = fields.kinds[0] === ROW_KINDS.picked;
