@@ -5,12 +5,15 @@
  */
 
 import {
+  listStored,
   type StoredScanOptions,
   totalStored,
 } from "../client/admin/stored_scan.ts";
+import type { Entry } from "../client/calls/result.ts";
 import type { Client } from "../client/client.ts";
 import { encodeExtendedJson } from "../proto/formats/extended_json.ts";
-import type { ConditionMessage } from "../proto/formats/field_condition.ts";
+import { namesOf } from "../proto/formats/field_path.ts";
+import type { ConditionMessage } from "../proto/formats/filter_message.ts";
 import { typedCondition } from "../proto/formats/index_text.ts";
 import { UsageError } from "./exit.ts";
 import { repeated, text } from "./flags.ts";
@@ -19,15 +22,17 @@ import { note, oneLine, table } from "./terminal.ts";
 
 export const FILTER_FLAG = {
   filter: repeated("TEST", "only the records that pass, such as 'age>=18'"),
+  some: text("ARRAY", "one element must pass all tests within this array"),
 };
 
 export const TOTALS_FLAGS = {
-  of: text("FIELD", "also print the sum, minimum and maximum of a field"),
-  "group-by": text("FIELD", "print a line for each value of a field"),
+  of: repeated("FIELD", "also print the sum, minimum and maximum of a field"),
+  "group-by": repeated("FIELD", "print a line for each value of a field"),
+  each: text("ARRAY", "test and count each element of an array by itself"),
 };
 
 export const FILTER_DETAILS =
-  `--filter has the nodes test a field of each JSON object, as it is stored: status=open, status!=open, 'age>=18' (also >, < and <=), or title~printer for a part of a text, ignoring case. Repeat it for more tests. A text needs double quotes there, unless it is one plain word; a date is written as 2026-12-25T10:15:00Z; null also finds the records that lack the field.`;
+  `--filter has the nodes test a field of each JSON object, as it is stored: status=open, status!=open, 'age>=18' (also >, < and <=), or title~printer for a part of a text, ignoring case. Repeat it for more tests. A text needs double quotes there, unless it is one plain word; a date is written as 2026-12-25T10:15:00Z; null also finds the records that lack the field. Two fields within one array, such as lines.sku and lines.count, need --some lines.`;
 
 const TEST = /^\s*("(?:[^"\\]|\\.)+"|[^\s=!<>~]+)\s*(!=|>=|<=|[=<>~])(.+)$/s;
 const OPERANDS = {
@@ -38,50 +43,89 @@ const OPERANDS = {
   "~": "contains",
 } as const;
 
-/** @throws {UsageError} for a test that can't be read with certainty. */
+/**
+ * The conditions for the values of `--filter` and `--some`.
+ *
+ * @throws {UsageError} for a test that can't be read with certainty.
+ */
 export function conditionsOf(
   words: readonly string[],
+  some?: string,
 ): ConditionMessage[] {
-  return words.map((word) => {
-    const [, left, operator = "", right] = TEST.exec(word) ?? [];
-    const typed = left && typedCondition(`${left}=${right}`);
-    if (!typed) {
-      throw new UsageError(
-        `Cannot read --filter ${word}. Write a field, one of = != > >= < <= ~, and a value, such as 'age>=18', 'at<2026-12-25T10:15:00Z' or 'status="on hold"'`,
-      );
-    }
-    const { field, equals } = typed, isNegated = operator === "!=";
-    if (operator === "=" || isNegated) {
-      return { field, anyOf: { equals: [equals] }, isNegated };
-    }
-    // A part of a text is a text, also if it consists of digits.
-    const isBarePart = operator === "~" && !equals.startsWith('"');
-    const operand = isBarePart ? JSON.stringify(right!.trim()) : equals;
-    const name = OPERANDS[operator as keyof typeof OPERANDS];
-    return { field, [name]: operand, isNegated };
-  });
+  const all = words.map(conditionOf);
+  if (some === undefined) return all;
+  const within = all.filter(({ field }) => field.startsWith(`${some}.`));
+  if (within.length === 0) {
+    throw new UsageError(
+      `--some ${some} needs a --filter on a field within that array, such as ${some}.name=ann`,
+    );
+  }
+  const conditions = within.map((condition) => (
+    { ...condition, field: condition.field.slice(some.length + 1) }
+  ));
+  const path = { names: namesOf(some) };
+  return all.filter((condition) => !within.includes(condition))
+    .concat({ field: "", path, some: { conditions }, isNegated: false });
+}
+
+function conditionOf(word: string): ConditionMessage {
+  const [, left, operator = "", right] = TEST.exec(word) ?? [];
+  const typed = left && typedCondition(`${left}=${right}`);
+  if (!typed) {
+    throw new UsageError(
+      `Cannot read --filter ${word}. Write a field, one of = != > >= < <= ~, and a value, such as 'age>=18', 'at<2026-12-25T10:15:00Z' or 'status="on hold"'`,
+    );
+  }
+  const { field, equals } = typed, isNegated = operator === "!=";
+  if (operator === "=" || isNegated) {
+    return { field, anyOf: { equals: [equals] }, isNegated };
+  }
+  // A part of a text is a text, also if it consists of digits.
+  const isBarePart = operator === "~" && !equals.startsWith('"');
+  const operand = isBarePart ? JSON.stringify(right!.trim()) : equals;
+  const name = OPERANDS[operator as keyof typeof OPERANDS];
+  return { field, [name]: operand, isNegated };
+}
+
+/** Iterates over the matches, and then says if a test has met only other types than its own. */
+export function listMatches(
+  client: Client,
+  scan: StoredScanOptions,
+): AsyncIterable<Entry> {
+  return listStored(client, { ...scan, onOtherTypes });
 }
 
 /** True if a count needs a scan. */
 export function hasTotals(
   { flags }: Invocation<typeof FILTER_FLAG & typeof TOTALS_FLAGS>,
 ): boolean {
-  return flags.filter.length > 0 ||
-    (flags.of ?? flags["group-by"]) !== undefined;
+  return flags.filter.length + flags.of.length + flags["group-by"].length > 0 ||
+    flags.each !== undefined;
 }
 
-/** Prints the number of matches, or with `--of` or `--group-by`, a line for each group. */
+/**
+ * Prints the number of matches, or with `--of` or `--group-by`, a line for each group. A repeated
+ * flag gives arrays in JSON, and in the table, a column for each of its fields.
+ */
 export async function printTotals(
   cli: Invocation<typeof TOTALS_FLAGS>,
   { client, ...scan }: StoredScanOptions & { readonly client: Client },
 ): Promise<void> {
-  const { of, "group-by": groupBy } = cli.flags;
-  const totals = await totalStored(client, { ...scan, of, groupBy });
+  const { of, "group-by": groupBy, each } = cli.flags;
+  const optionOf = (fields: readonly string[]) =>
+    fields.length > 1 ? fields : fields[0];
+  const totals = await totalStored(client, {
+    ...scan,
+    of: optionOf(of),
+    groupBy: optionOf(groupBy),
+    each,
+    onOtherTypes,
+  });
   if (totals.length === 0) return note("dkv: no record matches");
   const names = [
-    ...groupBy === undefined ? [] : ["group"] as const,
+    ...groupBy.length === 0 ? [] : ["group"] as const,
     "count",
-    ...of === undefined ? [] : ["sum", "min", "max"] as const,
+    ...of.length === 0 ? [] : ["sum", "min", "max"] as const,
   ] as const;
   if (cli.isJson || names.length === 1) {
     for (const total of totals) {
@@ -92,9 +136,21 @@ export async function printTotals(
     }
     return;
   }
-  const rows = totals.map((total) => names.map((name) => cellOf(total[name])));
-  const headings = names.map((name) => name.toUpperCase());
+  const headings = names.flatMap((name) => {
+    const fields = name === "count" ? [] : name === "group" ? groupBy : of;
+    const heading = name.toUpperCase();
+    return fields.length > 1
+      ? fields.map((field) => `${heading}(${oneLine(field)})`)
+      : heading;
+  });
+  const rows = totals.map((total) =>
+    names.flatMap((name) => total[name]).map(cellOf)
+  );
   await cli.out.line(table(headings, rows).join("\n"));
+}
+
+function onOtherTypes(sentence: string): void {
+  note(`dkv: ${oneLine(sentence)}`);
 }
 
 function cellOf(value: unknown): string {

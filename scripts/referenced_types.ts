@@ -9,8 +9,25 @@
 export type { ERROR_TABLE } from "../base/error_table.ts";
 export type { WriteResult } from "../client/collections/conditional_writes.ts";
 export type {
+  AmountAt,
+  AmountsOf,
+  ArrayPath,
+  Combinable,
+  Comparison,
+  ElementTests,
+  FieldAt,
+  FieldFilter,
+  GroupField,
+  GroupFields,
+  GroupOf,
+  GroupsOf,
+  MemberTests,
+  ObjectsOf,
+  ObjectTests,
+  OneOrSeveral,
   PathOf,
   PathTo,
+  SumPaths,
   TotalsOf,
   WhereOption,
 } from "../client/collections/filter_types.ts";
@@ -42,9 +59,11 @@ export type {
   IndexCountOptions,
   IndexNamed,
   NoReadOptions,
+  PageRecord,
 } from "../client/collections/records.ts";
 export type { ReadRecord } from "../client/collections/results.ts";
 export type { SchemaResult } from "../client/collections/schema.ts";
+export type { ExtremeOf, SumOf } from "../client/indexes/totals_result.ts";
 export type { KeyReader } from "../client/key_reader.ts";
 export type { KeyValue, NumberLike } from "../client/key_value.ts";
 export type {
@@ -60,7 +79,20 @@ export type {
   QUEUE_PATH,
   QueueTarget,
 } from "../client/operations/queue_message.ts";
-export type { VALUE } from "../client/operations/where.ts";
+export type { BOUNDS, Buckets } from "../client/operations/totals_options.ts";
+export type {
+  CombinedWhere,
+  ELEMENT,
+  IfDefined,
+  MapMember,
+  MEMBER,
+  NamesOf,
+  OPTIONAL,
+  PARTS,
+  PATHS,
+  SomeElement,
+  VALUE,
+} from "../client/operations/where_types.ts";
 export type { OccurrenceOptions } from "../client/queues/queue.ts";
 export type { ResultTypes } from "../client/queues/result_types.ts";
 export type { Holding } from "../client/recipes/candidate.ts";

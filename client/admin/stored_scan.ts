@@ -5,7 +5,10 @@
  * @module
  */
 
-import type { ConditionMessage } from "../../proto/formats/field_condition.ts";
+import type { FieldCondition } from "../../proto/formats/field_condition.ts";
+import { describeNames } from "../../proto/formats/field_path.ts";
+import type { ConditionMessage } from "../../proto/formats/filter_message.ts";
+import { NULL_TYPE } from "../../proto/formats/sortable_value.ts";
 import { limitsOf } from "../calls/arguments.ts";
 import type { Keys } from "../calls/keys.ts";
 import type { Entry } from "../calls/result.ts";
@@ -14,7 +17,8 @@ import {
   type ScannedRecord,
   type ScanRead,
 } from "../indexes/scan.ts";
-import { ScanFilter, type Totals } from "../indexes/scan_filter.ts";
+import { ScanFilter } from "../indexes/scan_filter.ts";
+import { shapeOf, type Totals } from "../indexes/totals_result.ts";
 import { type KeyReader, requestsOf } from "../key_reader.ts";
 import type {
   IndexDefinition,
@@ -22,6 +26,23 @@ import type {
   Searched,
 } from "../operations/index_query.ts";
 import type { GetOptions } from "../operations/operation.ts";
+import {
+  totalsOf,
+  type UncheckedTotals,
+} from "../operations/totals_options.ts";
+
+/** One value and several values of each type, by the numbers of `sortable_value.ts`. */
+const TYPE_NAMES = [
+  ["null", "nulls"],
+  ["a boolean", "booleans"],
+  ["a number", "numbers"],
+  ["a text", "texts"],
+  ["a date", "dates"],
+  ["bytes", "bytes"],
+  ["binary data", "binary data"],
+  ["an ObjectId", "ObjectIds"],
+  ["an object", "objects"],
+] as const;
 
 /** @internal */
 export interface StoredScanOptions
@@ -33,6 +54,11 @@ export interface StoredScanOptions
   readonly conditions: readonly ConditionMessage[];
   readonly reverse?: boolean | undefined;
   readonly limit?: number | undefined;
+  /**
+   * Once the scan has ended, gets a sentence for each condition that has met only other types than
+   * its own. Without it, a number that is stored as a text would just seem not to match.
+   */
+  readonly onOtherTypes?: ((sentence: string) => void) | undefined;
 }
 
 /** Iterates over the matches. Each request has the whole timeout. @internal */
@@ -45,21 +71,42 @@ export async function* listStored(
   const candidates = await open(client, { ...options, filter });
   for await (const { entry } of filter.matchesAmong(candidates)) {
     yield entry;
-    if (--left <= 0) return;
+    if (--left <= 0) break;
   }
+  reportOtherTypes(filter, options);
 }
 
 /** Like `Collection.totals`. Each request has the whole timeout. @internal */
 export async function totalStored(
   client: KeyReader,
-  { of, groupBy, ...options }: StoredScanOptions & {
-    readonly of?: string | undefined;
-    readonly groupBy?: string | undefined;
-  },
-): Promise<Totals[]> {
+  options: StoredScanOptions & UncheckedTotals,
+): Promise<Totals<unknown, unknown>[]> {
   const { conditions } = options;
-  const filter = new ScanFilter({ conditions, totals: { of, groupBy } });
-  return await filter.totalsWith(await open(client, { ...options, filter }));
+  const filter = new ScanFilter({ conditions, totals: totalsOf(options) });
+  const candidates = await open(client, { ...options, filter });
+  const totals = await filter.totalsWith(candidates, shapeOf(options));
+  reportOtherTypes(filter, options);
+  return totals;
+}
+
+function reportOtherTypes(
+  { whole: { leaves } }: ScanFilter,
+  { onOtherTypes }: StoredScanOptions,
+): void {
+  const misfits = leaves.filter((leaf) => leaf.hasMetOnlyOtherTypes);
+  for (const sentence of new Set(misfits.map(sentenceOf))) {
+    onOtherTypes?.(sentence);
+  }
+}
+
+function sentenceOf({ names, ownTypes, metTypes }: FieldCondition): string {
+  const among = (types: number) =>
+    TYPE_NAMES.filter((_, type) => type !== NULL_TYPE && types >> type & 1);
+  const own = among(ownTypes).map(([one]) => one).join(" or ");
+  const met = among(metTypes).map(([, several]) => several).join(" and ");
+  return `The filter compares ${
+    describeNames(names)
+  } with ${own}, but the scan met only ${met} there`;
 }
 
 function open(

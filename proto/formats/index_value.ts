@@ -50,12 +50,6 @@ const NOT_A_NUMBER = "\0\0\xff";
 const MINUS_INFINITY = "\0\x01\xff";
 const INFINITY = "\xff\xff\0";
 
-/** From 1 to 10^15. A number holds each integer up to there. */
-const POWERS_OF_TEN = /* @__PURE__ */ Array.from(
-  { length: 16 },
-  (_, exponent) => Number(`1e${exponent}`),
-);
-
 /** Matches unless a text is its own escaped UTF-8. */
 // deno-lint-ignore no-control-regex
 const NEEDS_ENCODING = /[^\x02-\x7f]/;
@@ -133,37 +127,6 @@ function typeAt(encoded: string, start: number): string {
   return String.fromCharCode(
     encoded.charCodeAt(start) ^ maskAt(encoded, start),
   );
-}
-
-/**
- * Reverses {@linkcode encodeValue} for the values that are quick to read: null, a text in ASCII,
- * and a number of up to 15 digits. Undefined for any other value.
- */
-export function plainValueOf(
-  encoded: string,
-): string | number | null | undefined {
-  if (encoded[0] === NUMBER) return plainNumberOf(encoded);
-  if (encoded[0] !== TEXT) return encoded === NULL ? null : undefined;
-  const text = encoded.slice(1, -1);
-  return NEEDS_ENCODING.test(text) ? undefined : text;
-}
-
-function plainNumberOf(encoded: string): number | undefined {
-  const head = encoded.charCodeAt(1) << 8 | encoded.charCodeAt(2);
-  if (head === ZERO) return 0;
-  const isNegative = head < ZERO, length = encoded.length - 4;
-  const exponent = isNegative ? NEGATIVE - head : head - POSITIVE;
-  const shift = exponent + 1 - length;
-  const scale = POWERS_OF_TEN[Math.abs(shift)], max = POWERS_OF_TEN.length;
-  if (scale === undefined || length >= max || exponent + 1 >= max) return;
-  let digits = 0;
-  for (let at = 3; at < 3 + length; at++) {
-    const digit = encoded.charCodeAt(at) - 0x30;
-    digits = 10 * digits + (isNegative ? 9 - digit : digit);
-  }
-  // Both operands are exact, so the result is rounded only once, as by a parser.
-  const size = shift < 0 ? digits / scale : digits * scale;
-  return isNegative ? -size : size;
 }
 
 /** What the encodings of all texts that begin with an encoded text share; null for other types. */

@@ -156,8 +156,7 @@ async function answerOf(view: Omit<View, "put">, question: Question) {
   const pages: string[][] = [];
   let cursor: string | null = null;
   do {
-    const options: object = { where, reverse, limit, cursor };
-    const page = await source.page(options);
+    const page = await source.page({ where, reverse, limit, cursor });
     pages.push(page.entries.map(({ key }) => key));
     cursor = page.cursor;
   } while (cursor !== null);
@@ -205,7 +204,9 @@ clientSteps("random filters and totals", {
         await send(tx as unknown as Client, own);
         const answer = await answerOf(collection.in(tx), question);
         if (++runs === 1) {
-          await kv.transaction((tx) => send(tx as unknown as Client, others));
+          await kv.outsideTransaction(() =>
+            kv.transaction((tx) => send(tx as unknown as Client, others))
+          );
         }
         tx.put("result", "");
         return answer;

@@ -4,23 +4,26 @@ import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { allSteps } from "../../../base/resources/scheduler.ts";
 import { UNMETERED } from "../../../base/resources/work.ts";
-import type { ConditionMessage } from "../../../proto/formats/field_condition.ts";
+import type { ConditionMessage } from "../../../proto/formats/filter_message.ts";
+import { GroupTotals } from "../../../proto/formats/group_totals.ts";
 import {
   isUnindexable,
   rulesOf,
   tuplesOf,
 } from "../../../proto/formats/index_entry.ts";
 import { rangesOf } from "../../../proto/formats/index_selection.ts";
-import {
-  encodeValue,
-  plainValueOf,
-} from "../../../proto/formats/index_value.ts";
 import { RecordFilter } from "../../../proto/formats/record_filter.ts";
 import "../../harness/seed.ts";
 
 const scalar = fc.constantFrom<unknown>(
   ...[null, true, -1, 1, 2.5, "", "x", { $numberLong: "1" }],
   ...[{ $date: "2026-01-01T00:00:00Z" }, { $numberDouble: "NaN" }],
+  ...["\uffff", "😀", { $numberDecimal: "2.50" }, {
+    $numberDecimal: "2.5000000000000000001",
+  }],
+  ...[1e21, { $bigint: "1000000000000000000000" }, {
+    $bigint: "1000000000000000000001",
+  }],
 );
 const { record } = fc.letrec<Record<"record" | "value", unknown>>((tie) => ({
   value: fc.oneof(
@@ -101,9 +104,9 @@ Deno.test("filter: a stored record is undecided if its read may differ", () => {
   });
   const verdictOf = (changes: object) => {
     const json = { $v: 1, a: 1, b: { c: 1 }, n: 1, ...changes };
-    return filter.matchesStored(
-      filter.fieldsOf(JSON.parse(JSON.stringify(json)))!,
-    );
+    const fields = filter.fieldsOf(JSON.parse(JSON.stringify(json)))!;
+    const totals = new GroupTotals(filter);
+    return totals.addStored(fields) ? totals.groups.length > 0 : undefined;
   };
   assertEquals(verdictOf({}), true);
   assertEquals(verdictOf({ b: null }), false);
@@ -111,7 +114,7 @@ Deno.test("filter: a stored record is undecided if its read may differ", () => {
   for (
     const changes of [
       ...[{ $v: undefined, a: 2 }, { $v: 2, a: 2 }, { a: undefined }],
-      ...[{ b: {} }, { b: [{ c: 2 }, {}] }, { n: undefined }],
+      ...[{ b: {} }, { b: [{ c: 2 }, {}] }, { n: undefined }, { a: "1" }],
     ]
   ) assertEquals(verdictOf(changes), undefined, JSON.stringify(changes));
 });
@@ -120,35 +123,29 @@ Deno.test("filter: refuses invalid and oversized conditions", () => {
   const valid = { field: "a", gt: "1", isNegated: false };
   const long = JSON.stringify("x".repeat(LIMITS.indexTupleBytesMax));
   const equals = Array(LIMITS.filterValuesMax).fill("1");
+  const nested = (levels: number): ConditionMessage =>
+    levels === 0 ? valid : {
+      field: "",
+      isNegated: false,
+      either: { filters: [{ conditions: [nested(levels - 1)] }] },
+    };
   const cases: [ConditionMessage[], string][] = [
     [[{ ...valid, field: "a..b" }], "must be a path"],
     [[{ ...valid, gt: undefined }], "has no operator"],
     [[{ ...valid, gt: "{}" }], "must be null, a boolean"],
     [[{ ...valid, contains: "1" }], "must be a text"],
+    [[{ ...valid, either: { filters: [] } }], "only either"],
+    [[{ ...valid, path: { names: ["b"] } }], "a field or a path"],
+    [
+      [{ field: "", isNegated: false, some: { conditions: [] } }],
+      "must be a path",
+    ],
+    [[nested(LIMITS.filterLevelsMax + 1)], "filterLevelsMax"],
     [[{ ...valid, gt: long }], "indexTupleBytesMax"],
     [[{ ...valid, anyOf: { equals } }], "filterValuesMax"],
     [Array(LIMITS.filterConditionsMax + 1).fill(valid), "filterConditionsMax"],
   ];
   for (const [conditions, text] of cases) {
     assertThrows(() => new RecordFilter({ conditions }), DkvError, text);
-  }
-});
-
-Deno.test("filter: a value that is read from an entry is the record's value", async () => {
-  const value = fc.oneof(
-    fc.double({ noNaN: true, noDefaultInfinity: true }),
-    fc.maxSafeInteger(),
-    fc.integer().map((cents) => cents / 100),
-    fc.string({ unit: "binary" }),
-  );
-  await fc.assert(
-    fc.property(value, (value) => {
-      const plain = plainValueOf(encodeValue(value)!);
-      assert(plain === undefined || plain === value, `${plain}`);
-    }),
-    { numRuns: 2000 },
-  );
-  for (const value of [null, "ann", 0, 1200, -19.99]) {
-    assertEquals(plainValueOf(encodeValue(value)!), value);
   }
 });

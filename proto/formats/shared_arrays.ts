@@ -1,0 +1,99 @@
+/**
+ * Finds the records in which two paths of a scan lead through the same array. With `lines.sku` and
+ * `lines.count`, a program may mean one line of an order, or any two lines. Only a record shows
+ * whether `lines` is an array, so each record is checked.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import {
+  describeNames,
+  type PickedNames,
+  type ScannedPath,
+} from "./field_path.ts";
+import type { PickedFields } from "./field_picker.ts";
+import type { PropertyPath } from "./record_fields.ts";
+
+/** What two paths have in common. */
+interface SharedPart {
+  readonly path: ScannedPath;
+  readonly pair: readonly [PropertyPath, PropertyPath];
+  /** The arrays at this many names or fewer don't count, because `some` has chosen an element. */
+  readonly chosen: number;
+  readonly isTotaled: boolean;
+}
+
+export class SharedArrays {
+  readonly #picked: PickedNames;
+  readonly #parts: SharedPart[] = [];
+  readonly #known = new Set<string>();
+
+  constructor(picked: PickedNames) {
+    this.#picked = picked;
+  }
+
+  /**
+   * Watches two paths, which begin at the top of the record. A path may be used twice. Without
+   * `allowsSame`, that holds only for an array at its end, whose elements are the values
+   * themselves.
+   */
+  watch(
+    pair: SharedPart["pair"],
+    { chosen = 0, isTotaled = false, allowsSame = true }: {
+      chosen?: number;
+      isTotaled?: boolean;
+      allowsSame?: boolean;
+    },
+  ): void {
+    const [first, other] = pair;
+    let length = 0;
+    while (length < first.length && first[length] === other[length]) length++;
+    if (length === first.length && length === other.length) {
+      if (allowsSame) return;
+      length--;
+    }
+    if (length <= chosen) return;
+    const names = first.slice(0, length), id = JSON.stringify([chosen, names]);
+    if (this.#known.has(id)) return;
+    this.#known.add(id);
+    const path = this.#picked.pathOf(names);
+    this.#parts.push({ path, pair, chosen, isTotaled });
+  }
+
+  /** True if two watched paths share an array of this record. */
+  occurIn(fields: PickedFields): boolean {
+    return this.#partIn(fields) !== undefined;
+  }
+
+  /** @throws {DkvError} INDEX_INVALID if two watched paths share an array of this record. */
+  check(fields: PickedFields): void {
+    const part = this.#partIn(fields);
+    if (part === undefined) return;
+    const [first, other] = part.pair.map(describeNames);
+    const array = describeNames(part.pair[0].slice(0, part.path.arrayDepth));
+    const paths = first === other
+      ? `Two uses of ${first}`
+      : `${first} and ${other}`;
+    throw new DkvError(
+      "INDEX_INVALID",
+      `${paths} lead through the same array, ${array}, so they could mean one element or different elements. ` +
+        (part.isTotaled
+          ? `To add up the elements one by one, pass each: ${array}. Without each, some and and() only choose whole records`
+          : `For one element, write ${array}: is({ some: { … } }). For any elements, pass the conditions separately to and()`),
+      {
+        advice:
+          "say whether the paths mean one element; on the command line, with --some or --each",
+      },
+    );
+  }
+
+  #partIn(fields: PickedFields): SharedPart | undefined {
+    const parts = this.#parts;
+    for (let at = 0; at < parts.length; at++) {
+      const part = parts[at]!;
+      if (part.path.read(fields).arrayDepth > part.chosen) return part;
+    }
+    return undefined;
+  }
+}
