@@ -23,6 +23,8 @@ interface Content {
 export class PendingIncrement {
   readonly #key: Key;
   readonly #by: bigint;
+  /** True if the program has passed no bigint, so that the sum must fit in a number. */
+  readonly #isNumber: boolean;
   /** The TTL for a key that has neither a TTL nor a lease. */
   readonly #ttl: Pick<Expiry, "ttlMs">;
 
@@ -30,6 +32,7 @@ export class PendingIncrement {
   constructor(key: Key, { by = 1, ttlMs }: Increment) {
     this.#key = key;
     this.#by = BigInt(by);
+    this.#isNumber = typeof by === "number";
     this.#ttl = ttlMs === undefined ? {} : { ttlMs };
     if (isInt64(this.#by)) return;
     throw new RangeError(`${by} is out of range for a 64-bit number (decimal)`);
@@ -37,20 +40,21 @@ export class PendingIncrement {
 
   /** The options for `Atomic.increment`. */
   get options(): Increment {
-    return { by: this.#by, ...this.#ttl };
+    return { by: this.#isNumber ? Number(this.#by) : this.#by, ...this.#ttl };
   }
 
   /**
    * One increment with the effect of `earlier` and then this increment. The store would refuse a
    * transaction that changes a key twice.
    *
-   * @throws {DkvError} VALUE_INVALID if the sum doesn't fit in 64 bits.
+   * @throws {DkvError} VALUE_INVALID if the sum doesn't fit.
    */
   after(earlier: PendingIncrement | undefined): PendingIncrement {
     if (earlier === undefined) return this;
-    const by = this.#addTo(earlier.#by);
+    const isNumber = this.#isNumber && earlier.#isNumber;
+    const by = this.#addTo(earlier.#by, isNumber);
     return new PendingIncrement(this.#key, {
-      by,
+      by: isNumber ? Number(by) : by,
       ...this.#ttl,
       ...earlier.#ttl,
     });
@@ -59,8 +63,7 @@ export class PendingIncrement {
   /**
    * What the key has after the increment. `old` is null if the key doesn't exist.
    *
-   * @throws {DkvError} VALUE_INVALID if the old value isn't a number, or if the sum doesn't fit in
-   *   64 bits.
+   * @throws {DkvError} VALUE_INVALID if the old value isn't a number, or if the sum doesn't fit.
    */
   applyTo(old: Content | null): Content {
     const number = old === null ? 0n : decodeDecimal(toBytes(old.value));
@@ -76,8 +79,13 @@ export class PendingIncrement {
     return old.lease || old.ttlMs !== undefined ? old : this.#ttl;
   }
 
-  #addTo(number: bigint): bigint {
+  #addTo(number: bigint, isNumber = this.#isNumber): bigint {
     const sum = number + this.#by;
+    if (isNumber && !Number.isSafeInteger(Number(sum))) {
+      throw this.#invalid(
+        "would not fit a JavaScript number. Pass a bigint, such as 1n",
+      );
+    }
     if (isInt64(sum)) return sum;
     throw this.#invalid(
       "would overflow a signed 64-bit integer",

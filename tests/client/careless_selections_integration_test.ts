@@ -10,6 +10,7 @@ import {
 import { toRange } from "../../client/calls/keys.ts";
 import type { Client } from "../../client/client.ts";
 import { History } from "../../client/history.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { HISTORY_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { CommandLine } from "../cli/command_line.ts";
 import { rawCalls } from "../harness/raw_calls.ts";
@@ -66,6 +67,9 @@ clientSteps("careless selections", {
       (keys) => kv.deleteRange(keys),
       (keys) => kv.atomic().deleteRange(keys).commit(),
       (keys) => kv.transaction((tx) => tx.deleteRange(keys)),
+      (keys) => new LowLevel(kv).batch([{ type: "delete", ...keys }]),
+      (keys) =>
+        new LowLevel(kv).transact({ then: [{ type: "delete", ...keys }] }),
       (keys) => users.deleteRange(ofUsers(keys)),
       (keys) => kv.transaction((tx) => users.in(tx).deleteRange(ofUsers(keys))),
       (keys) => kv.tenants.of("user").deleteRange(ofUsers(keys)),

@@ -369,7 +369,7 @@ clientSteps("keyspace", {
     );
     assertEquals((await kv.get("sold"))?.text(), "101");
     assertEquals(await kv.increment("big", { by: 2n ** 60n }), 2n ** 60n);
-    await assertRejects(() => kv.increment("big"), RangeError);
+    await rejectsWith("VALUE_INVALID", kv.increment("big"));
     assertEquals(await kv.min("low", 2n ** 62n), 2n ** 62n);
     assertEquals([await kv.min("low", -5), await kv.min("low", 7)], [-5, -5]);
     assertEquals([await kv.max("high", 3), await kv.max("high", 1)], [3, 3]);
