@@ -8,6 +8,7 @@
  * - `scale_bulk.ts` measures work on a whole collection, with servers of its own.
  * - `scale_calls.ts` measures an application's daily calls, also with servers of its own.
  * - `scale_scans.ts` measures filters and totals, likewise.
+ * - `scale_words.ts` measures an index of words, likewise.
  * - "bytes written" are the bytes that the server passes to the kernel, including its logs.
  * - "disk" is the size of the records and their indexes, without logs.
  *
@@ -51,12 +52,18 @@ import {
   openScanNode,
   type ScanServer,
 } from "./scale_scans.ts";
+import {
+  createWordTable,
+  measureWords,
+  openWordNode,
+  type WordServer,
+} from "./scale_words.ts";
 
 /** A directory that is loaded already gets a tenth more records, up to this number. */
 const FURTHER_INSERTS_MAX = 200_000;
-const PARTS = [{ name: "cold" }, { name: "bulk" }, { name: "calls" }, {
-  name: "scans",
-}];
+const PARTS = ["cold", "bulk", "calls", "scans", "words"].map((name) => ({
+  name,
+}));
 
 interface Context {
   readonly cleanup: Cleanup;
@@ -90,17 +97,21 @@ interface Store {
   openScans?(
     context: Pick<Context, "cleanup" | "versions">,
   ): Promise<ScanServer | null>;
+  /** Starts an empty server. Missing if the store takes no part in `words`. */
+  openWords?(
+    context: Pick<Context, "cleanup" | "versions">,
+  ): Promise<WordServer | null>;
 }
 
 export const scale: Benchmark = {
   usage: `many records in one node of 512 MiB, and in PostgreSQL
   --records N      number of records; in calls, for each of two collections (1000000)
   --rounds N       number of rounds (5)
-  --seconds N      in calls and scans, the length of a server's turn at a call (1)
+  --seconds N      in calls, scans and words, the length of a server's turn at a call (1)
   --against DIR    also another checkout, in cold without a limit of memory
   --larger N       also a node with this many records; only in cold
   --only A,B       any of dkv, other, larger and postgres (all)
-  --parts A,B      any of cold, bulk, calls and scans (cold)
+  --parts A,B      any of cold, bulk, calls, scans and words (cold)
   --workloads A,B  in bulk, any of delete*, erase*, build*, split* and restore (all)
   --keep DIR       keep the nodes' data below DIR; a later run only adds some records; only in cold
   --out DIR        write the tables of the parts into DIR/benchmarks.md`,
@@ -124,6 +135,11 @@ export const scale: Benchmark = {
     if (parts.includes("scans")) {
       await cleanup.within((cleanup) =>
         reportScans(options, { ...plan, cleanup })
+      );
+    }
+    if (parts.includes("words")) {
+      await cleanup.within((cleanup) =>
+        reportWords(options, { ...plan, cleanup })
       );
     }
     if (parts.includes("calls")) {
@@ -254,6 +270,36 @@ async function reportScans(
   await report.saveSection(options.out, { name, conditions, tables });
 }
 
+async function reportWords(
+  options: Options,
+  { cleanup, records, rounds }: Plan,
+): Promise<void> {
+  const seconds = options.number("seconds", 1);
+  const servers = new Map<string, WordServer>();
+  const versions: string[] = [];
+  for (const { name, openWords } of options.select("only", storesOf(options))) {
+    const server = await openWords?.({ cleanup, versions });
+    if (server) servers.set(name, server);
+  }
+  if (servers.size === 0) return;
+  const cpu = await measureWords(servers, {
+    records,
+    rounds,
+    forMs: 1000 * seconds,
+  });
+  const [first, ...others] = servers.keys();
+  const title = `CPU time of the server among ${
+    report.numberText(records)
+  } records, µs`;
+  const tables = { [title]: cpu.compare(first!, ...others) };
+  const conditions = await report.print(tables, [
+    `Rounds: ${rounds} of ${seconds} s, after one to warm up.`,
+    ...versions,
+  ]);
+  const name = `words of ${records}`;
+  await report.saveSection(options.out, { name, conditions, tables });
+}
+
 async function reportColdReads(
   servers: ReadonlyMap<string, ColdReadable>,
   { title, rounds, versions, out }: {
@@ -300,6 +346,7 @@ function storesOf(options: Options): Store[] {
       openBulk: ({ cleanup }) => openBulkNode(cleanup),
       openCalls: ({ cleanup }) => openCallNode(cleanup),
       openScans: ({ cleanup }) => openScanNode(cleanup),
+      openWords: ({ cleanup }) => openWordNode(cleanup),
     },
     ...other,
     ...larger,
@@ -309,6 +356,10 @@ function storesOf(options: Options): Store[] {
       openBulk: openBulkPostgres,
       openCalls: openCallPostgres,
       openScans: openScanPostgres,
+      async openWords(context) {
+        const postgres = await startPostgres(context);
+        return postgres && await createWordTable(postgres);
+      },
     },
   ];
 }
