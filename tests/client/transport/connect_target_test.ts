@@ -42,7 +42,12 @@ async function databasesOf(
   },
 ): Promise<string[]> {
   const program = new URL("print_databases.ts", import.meta.url).href;
-  const flags = ["-q", "--no-prompt", `--allow-env=${readable}`];
+  const flags = [
+    "-q",
+    "--no-prompt",
+    "--allow-read",
+    `--allow-env=${readable}`,
+  ];
   const { stdout, stderr } = await new Deno.Command(Deno.execPath(), {
     args: [
       "run",
@@ -78,16 +83,57 @@ needs(
     ]);
     const readable = "DKV_ENDPOINTS";
     assertEquals(await databasesOf(calls, { env, readable }), [
-      refused,
-      refused,
-      refused,
-      ...meant,
+      ...Array(4).fill(refused),
+      ...meant.slice(1),
     ]);
-    const url = { ...env, DKV_ENDPOINTS: "dkv://a:1/shop" };
-    assertEquals(await databasesOf([{}], { env: url, readable }), ["shop"]);
+    assertEquals(
+      await databasesOf([{}, { endpoints }], { env, readable: "OTHER" }),
+      [refused, "default"],
+    );
     const unset = { ...env, DKV_DATABASE: "" };
     assertEquals(await databasesOf([{ endpoints }], { env: unset }), [
       "default",
     ]);
+  },
+);
+
+needs(
+  ["read", "run"],
+  "connect_target: a variable that disagrees with the URL is refused, unless an option decides",
+  async () => {
+    const [one, other] = ["1", "2"].map((digit) => digit.repeat(32));
+    const file = new URL(import.meta.url).pathname;
+    const query = new URLSearchParams({ clusterId: one!, ca: file });
+    const endpoints = `dkvs://ann:secret@a:1/shop?${query}`;
+    const agreeing = {
+      DKV_ENDPOINTS: endpoints,
+      DKV_DATABASE: "shop",
+      DKV_CLUSTER_ID: one!,
+      DKV_USER: "ann",
+      DKV_PASSWORD: "secret",
+      DKV_CA: file,
+    };
+    const calls = [{}, { endpoints }];
+    assertEquals(await databasesOf(calls, { env: agreeing }), ["shop", "shop"]);
+    const settled = {
+      DKV_DATABASE: { database: "shop" },
+      DKV_CLUSTER_ID: { clusterId: one },
+      DKV_USER: { user: "bob" },
+      DKV_PASSWORD: { password: "other" },
+      DKV_CA: { tls: true },
+      DKV_CERT: { tls: true },
+    };
+    await Promise.all(
+      Object.entries(settled).map(async ([name, option]) => {
+        const env = { ...agreeing, [name]: other! };
+        assertEquals(
+          await databasesOf([...calls, option, { endpoints, ...option }], {
+            env,
+          }),
+          ["CONFIG_INVALID", "CONFIG_INVALID", "shop", "shop"],
+          name,
+        );
+      }),
+    );
   },
 );

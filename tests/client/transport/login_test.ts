@@ -86,3 +86,12 @@ Deno.test("login: closing ends the wait for the function", async () => {
   login.close(new Error("closed"));
   await assertRejects(() => waiting, Error, "closed");
 });
+
+Deno.test("login: a refused password says if it ends with a line break", async () => {
+  using time = new FakeTime();
+  for (const password of ["right\n", "right\r\n", () => "right\n", "wrong"]) {
+    const error = await attempt(new Login({ user: "app", password }), time);
+    assert(error instanceof DkvError && error.code === "AUTH_FAILED");
+    assertEquals(error.message.includes("line break"), password !== "wrong");
+  }
+});

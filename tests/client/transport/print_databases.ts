@@ -12,13 +12,13 @@ import {
 } from "../../../client/transport/connect_target.ts";
 
 for (const call of Deno.args) {
-  const { endpoints, database, isCommandLine = false } = JSON.parse(call);
+  const { endpoints, isCommandLine = false, ...options } = JSON.parse(call);
   try {
     const target = resolveTarget(endpoints, {
-      database,
+      ...options,
       [HAS_READ_VARIABLES]: isCommandLine,
     });
-    console.log(database ?? target.database ?? "default");
+    console.log(options.database ?? target.database ?? "default");
   } catch (error) {
     if (!(error instanceof DkvError)) throw error;
     console.log(error.code);
