@@ -32,6 +32,7 @@ const PAGES: readonly string[] = [
   "docs/collections.md",
   "docs/filters.md",
   "docs/indexes.md",
+  "docs/search.md",
   "docs/releasing.md",
   "docs/errors.md",
   "docs/scaling.md",
