@@ -32,6 +32,8 @@ export type Program =
   /** The oldest version of Node that the packages support. */
   | "node-oldest"
   | "openssl"
+  /** It comes with `initdb`. */
+  | "postgres"
   | "prometheus"
   | "promtool"
   | "rclone"
