@@ -3,7 +3,7 @@
  * never get the same seat, even if several copies of this server run.
  */
 
-import { type Change, connect } from "@dkv/client";
+import { connect } from "@dkv/client";
 import page from "./page.html" with { type: "text" };
 
 const kv = await connect();
@@ -20,19 +20,24 @@ async function reserve(seat: string, visitor: string): Promise<boolean> {
 
 /** Sends the reservations to a browser: the current ones first, then every change. */
 function liveReservations(): Response {
-  const toEvent = new TransformStream<Change, string>({
-    transform({ key: seat, entry }, controller) {
+  const changes = seats.watch({ withCurrent: true });
+  const events = new ReadableStream<string>({
+    async pull(stream) {
+      // A proxy closes a silent connection. Browsers ignore this comment.
+      const timer = setInterval(() => stream.enqueue(":\n\n"), 15_000);
+      const next = await changes.next().finally(() => clearInterval(timer));
+      if (next.done) return;
+      const { key: seat, entry } = next.value;
       const visitor = entry?.text() ?? null;
-      controller.enqueue(`data: ${JSON.stringify({ seat, visitor })}\n\n`);
+      stream.enqueue(`data: ${JSON.stringify({ seat, visitor })}\n\n`);
     },
-  });
-  // When the browser disconnects, the stream ends the watch.
-  const events = ReadableStream.from(seats.watch({ withCurrent: true }))
-    .pipeThrough(toEvent)
-    .pipeThrough(new TextEncoderStream());
-  return new Response(events, {
-    headers: { "content-type": "text/event-stream" },
-  });
+    cancel: async () => void await changes.return(),
+  }, { highWaterMark: 0 });
+  const headers = {
+    "content-type": "text/event-stream",
+    "x-accel-buffering": "no", // Otherwise, nginx holds the events back.
+  };
+  return new Response(events.pipeThrough(new TextEncoderStream()), { headers });
 }
 
 async function handle(request: Request): Promise<Response> {
