@@ -6,12 +6,16 @@ import { freeAddresses } from "../harness/ports.ts";
 import { ClusterTask as Program } from "../harness/cluster_task.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
 import { outcomeOf, outputOf } from "../harness/outcome.ts";
+import { programTest } from "../harness/programs.ts";
+import { blocksOf } from "../harness/markdown.ts";
 import { packInto } from "../harness/packed.ts";
 import { type Client, connect } from "../../client/client.ts";
 
 const EXAMPLES = `${ROOT}examples`;
 const BUN = "bun@1.5.0";
 const LINES_MAX = 150;
+/** The chat is a whole application, with a page in React and with passwords. */
+const CHAT_LINES_MAX = 500;
 
 /** The files of an example, without the folders that its installation adds. */
 function filesOf(name: string): Deno.DirEntry[] {
@@ -267,11 +271,58 @@ needs(
   },
 );
 
+programTest(
+  ["chromium", "node"],
+  "examples: the chat outlasts a restart of its server",
+  async (t) => {
+    await using dir = await tempDir();
+    if (!await packInto(`${dir.path}/dist`, t)) return;
+    await using cluster = await TestCluster.start({ nodes: 1 });
+    const address = cluster.address("node1");
+    const { path, url } = await Example.install("chat", {
+      dir: dir.path,
+      endpoints: address,
+    });
+    await outputOf(["run", "check"], { command: "npm", cwd: path });
+    const output = await outputOf([
+      ...["run", "-qA", "--lock=tests/projects/browser/deno.lock", "--frozen"],
+      ...[
+        "--config=deno.json",
+        "tests/projects/chat/visit.ts",
+        path,
+        url,
+        `http://${address}/metrics`,
+      ],
+    ]);
+    assertEquals(output, "done\n");
+  },
+);
+
+needs(
+  ["read"],
+  "examples: the chat has the lines for React that the manual shows",
+  () => {
+    const squeezed = (text: string) => text.replace(/\s+/g, "");
+    const chat = squeezed(
+      filesOf("chat").map(({ name }) =>
+        Deno.readTextFileSync(`${EXAMPLES}/chat/${name}`)
+      ).join(""),
+    );
+    const parts = blocksOf(Deno.readTextFileSync(`${ROOT}docs/live.md`), "tsx")
+      .flatMap((block) => block.split(/^\/\/.*/m));
+    assertEquals(parts.map((part) => chat.includes(squeezed(part))), [
+      true,
+      true,
+      true,
+    ]);
+  },
+);
+
 needs(["read"], "examples: each one is tested, short and typed", () => {
   const folders = Array.from(Deno.readDirSync(EXAMPLES))
     .filter(({ isDirectory }) => isDirectory).map(({ name }) => name).sort();
   // The folder `python` is tested by python_example_interop_test.ts.
-  assertEquals(folders, [...Object.keys(TESTS), "python"].sort());
+  assertEquals(folders, [...Object.keys(TESTS), "chat", "python"].sort());
   for (const folder of folders) {
     let lines = 0;
     for (const { name } of filesOf(folder)) {
@@ -282,6 +333,9 @@ needs(["read"], "examples: each one is tested, short and typed", () => {
       );
       lines += text.split("\n").length;
     }
-    assert(lines <= LINES_MAX, `${folder} has ${lines} lines`);
+    assert(
+      lines <= (folder === "chat" ? CHAT_LINES_MAX : LINES_MAX),
+      `${folder} has ${lines} lines`,
+    );
   }
 });
