@@ -10,6 +10,7 @@ import { z } from "zod";
 import { History } from "../../client/history.ts";
 import { eventually } from "../harness/cluster.ts";
 import { clientSteps, inEachKind, rejectsWith } from "./helpers.ts";
+import { tenantsBeside } from "./tenants/other_client.ts";
 
 const Post = z.object({ author: z.string(), likes: z.int().default(0) });
 
@@ -185,9 +186,10 @@ clientSteps("first guesses", {
     const collections = [
       kv.collection("ann/post/", Post),
       kv.collection("ann/post/", Post, { indexes: { author: {} } }),
-      kv.tenants.collection("post/", Post, { indexes: { likes: {} } }).of(
-        "ann",
-      ),
+      tenantsBeside(kv).collection("post/", Post, { indexes: { likes: {} } })
+        .of(
+          "ann",
+        ),
     ];
     for (const [count, posts] of collections.entries()) {
       await posts.ready();

@@ -23,6 +23,7 @@ import "../harness/seed.ts";
 import { importSessionStore } from "./adapters/session_store.ts";
 import { clientSteps } from "./helpers.ts";
 import { exportedBy, type Member } from "./surface.ts";
+import { tenantsBeside } from "./tenants/other_client.ts";
 
 /** A valid argument for each parameter that is meant as one thing, or as a list of single keys. */
 const SINGLE: Readonly<Record<string, unknown>> = {
@@ -152,7 +153,7 @@ async function createOwners(
     LowLevel: on(new LowLevel(kv)),
     Mirror: on(stack.use(await kv.mirror("record/"))),
     Queue: on(queue),
-    TenantCollections: on(kv.tenants.collection("record/")),
+    TenantCollections: on(tenantsBeside(kv).collection("record/")),
     TenantQueues: on(kv.tenants.queue("jobs")),
     Tenants: on(kv.tenants),
     Tx: inTx((tx) => tx),

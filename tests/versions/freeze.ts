@@ -34,6 +34,7 @@ import {
   writePacked,
 } from "./frozen.ts";
 import { fillVersion15, upgradeToVersion15 } from "./version_15.ts";
+import { tenantsBeside } from "../client/tenants/other_client.ts";
 
 const CENTURY_MS = 100 * 365 * 86_400_000;
 const DAY_MS = 86_400_000;
@@ -141,7 +142,7 @@ async function fillCluster(
   );
   await fill(admin, { prefix: "ann/", stack });
   for (const prefix of OWNERS) await fill(events, { prefix, stack });
-  const staff = events.tenants.collection(
+  const staff = tenantsBeside(events).collection(
     "staff/",
     unchecked<{ email: string }>(),
     {

@@ -26,6 +26,7 @@ import { MARKS } from "../../store/deletes/closed_tenants.ts";
 import { rejectsWith } from "../client/helpers.ts";
 import { eventually, type TestCluster } from "../harness/cluster.ts";
 import { type Send, WriteProxy } from "../harness/write_proxy.ts";
+import { tenantsBeside } from "../client/tenants/other_client.ts";
 
 const PATIENT = { timeoutMs: 60_000 };
 const SHOP = { ...PATIENT, database: "shop" };
@@ -156,7 +157,7 @@ async function fillErasedTenants(kv: Client): Promise<void> {
 async function fillFailedTenants(kv: Client): Promise<void> {
   for (const id of [1, 2]) await kv.put(`twins/user/${id}`, '{"email":"a"}');
   await kv.put("odd/user/1", '{"email":{}}');
-  const users = kv.tenants.collection(
+  const users = tenantsBeside(kv).collection(
     "user/",
     z.object({ email: z.string() }),
     { indexes: { email: { unique: true } } },

@@ -13,6 +13,7 @@ import {
   checkSaves,
   checkSavesAfterOwnWrites,
 } from "./saved_records.ts";
+import { tenantsBeside } from "../tenants/other_client.ts";
 
 const Page = z.object({ title: z.string(), views: z.int().default(0) });
 const INDEXES = { indexes: { title: { unique: true } } } as const;
@@ -262,7 +263,7 @@ clusterTest(
       },
     };
     const indexed = indexedPages(kv);
-    const ofTenants = kv.tenants.collection("page/", Page, INDEXES);
+    const ofTenants = tenantsBeside(kv).collection("page/", Page, INDEXES);
     const all = [
       plainPages(kv),
       kv.collection("slow/", slow),

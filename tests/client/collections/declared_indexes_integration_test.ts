@@ -26,6 +26,7 @@ import {
   rejectsWith,
 } from "../helpers.ts";
 import { FaultyNetwork } from "../outcomes/faulty_network.ts";
+import { tenantsBeside } from "../tenants/other_client.ts";
 
 const Order = z.object({
   customer: z.string(),
@@ -62,7 +63,9 @@ clientSteps("indexes of collections", {
         {
           flags: "--prefix eased/ --all-tenants",
           open: (options: object) =>
-            kv.tenants.collection("eased/", undefined, options).of("acme"),
+            tenantsBeside(kv).collection("eased/", undefined, options).of(
+              "acme",
+            ),
         },
       ];
       for (const { flags, open } of places) {

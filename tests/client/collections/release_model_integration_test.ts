@@ -11,6 +11,7 @@ import { DkvError } from "../../../base/errors.ts";
 import type { Client, StandardSchema } from "../../../client/client.ts";
 import "../../harness/seed.ts";
 import { clientSteps } from "../helpers.ts";
+import { tenantsBeside } from "../tenants/other_client.ts";
 
 type Fields = {
   type: "guest" | "user";
@@ -141,7 +142,7 @@ function collectionOf(
     indexes: { f: { ignoreCase, ...where && { where: { [where]: true } } } },
   } as const;
   return release.isForTenants
-    ? kv.tenants.collection(prefix, schema, options).of("acme")
+    ? tenantsBeside(kv).collection(prefix, schema, options).of("acme")
     : kv.collection(`acme/${prefix}`, schema, options);
 }
 

@@ -18,6 +18,7 @@ import { Users } from "../../../client/users.ts";
 import { importSessionStore } from "../adapters/session_store.ts";
 import type { Comparison } from "./meter.ts";
 import { FEW, type Stage, ttlMs, userNamed } from "./stage.ts";
+import { tenantsBeside } from "../tenants/other_client.ts";
 
 /** One call. It must be repeatable, and have the same answer at every size. */
 export interface Read extends Pick<Comparison, "grows"> {
@@ -336,7 +337,7 @@ const QUEUES = [
   }),
 ];
 
-const TENANTS = reads(({ client }) => client.tenants, {
+const TENANTS = reads(({ client }) => tenantsBeside(client), {
   "Tenants.list": (tenants) => all(tenants.list()),
   "Tenants.queues": (tenants) => tenants.queues(),
   "Tenants.erase": (tenants) => tenants.erase("nobody"),
@@ -367,7 +368,7 @@ const SHARDS = reads(({ sharded }) => sharded, {
     grows: ["visits"],
   },
   "TenantCollections.migrate among keys without a tenant": {
-    run: ({ tenants }) => tenants.collection("few/").migrate(),
+    run: (client) => tenantsBeside(client).collection("few/").migrate(),
     grows: ["visits"],
   },
 });

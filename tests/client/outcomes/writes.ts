@@ -28,6 +28,7 @@ import { KEY_VALUE_LIST_LEASES } from "../../../proto/generated/kvstore_client.t
 import { smallerLimits } from "../../harness/limits.ts";
 import { rawCalls } from "../../harness/raw_calls.ts";
 import { importSessionStore } from "../adapters/session_store.ts";
+import { tenantsBeside } from "../tenants/other_client.ts";
 
 /** What one run of a scenario may use. */
 export interface Stage {
@@ -151,7 +152,7 @@ const MIGRATION = scenarios(async ({ kv }) => {
 });
 
 const TENANT_MIGRATION = scenarios(async ({ client, name, kv }) => {
-  const collections = client.tenants.collection<number>(`${name}/`);
+  const collections = tenantsBeside(client).collection<number>(`${name}/`);
   await collections.of(name).put("a", 2);
   return [collections, () => keysOf(kv.prefix(name, { partial: true }))];
 }, {

@@ -125,7 +125,7 @@ clientSteps("tenant migrations", {
       fares,
       fares.of("t100"),
       fares.of("t101"),
-      kv.collection("fare/"),
+      kv.tenants.of("fare").collection(""),
       kv.tenants.collection("rent/"),
     ];
     for (const source of all.slice(0, 2)) {

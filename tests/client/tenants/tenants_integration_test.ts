@@ -11,13 +11,14 @@ import {
 } from "../../../client/client.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { clientSteps, inEachLayout, keysOf, rejectsWith } from "../helpers.ts";
+import { tenantsBeside } from "./other_client.ts";
 
 /** Tries each way out of the tenant acme, and then commits inside of it. */
 async function assertConfined(
   kv: Client,
   acme: Pick<Keyspace, "transaction" | "atomic">,
 ): Promise<void> {
-  const staff = kv.tenants.collection("staff/", undefined, {
+  const staff = tenantsBeside(kv).collection("staff/", undefined, {
     indexes: { n: {} },
   });
   const mail = kv.tenants.queue("mail");

@@ -15,6 +15,7 @@ import {
 } from "../../../client/client.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { clientSteps, inEachKind, rejectsWith } from "../helpers.ts";
+import { tenantsBeside } from "../tenants/other_client.ts";
 
 const Account = z.object({ owner: z.string() });
 const ANN = { owner: "ann" };
@@ -26,7 +27,7 @@ type Call = () => unknown;
 /** Each call that needs `tx`, for the keys of the tenant `acme`. */
 function callsOf(kv: Client): Call[] {
   const acme = kv.tenants.of("acme");
-  const all = kv.tenants.collection("account/", Account, INDEXES);
+  const all = tenantsBeside(kv).collection("account/", Account, INDEXES);
   const accounts = all.of("acme"), byOwner = accounts.by("owner");
   const mails = kv.tenants.queue("mails").of("acme");
   const enqueue = { type: "enqueue", queue: "mails", value: "" } as const;
