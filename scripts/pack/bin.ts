@@ -127,15 +127,13 @@ function hasClient(): boolean {
 
 async function runOnDeno(args: readonly string[]): Promise<void> {
   if (!hasClient()) {
-    console.error(
-      "dkv: The package @dkv/client is missing. Install its file, dkv-client-*.tgz, too",
+    throw new Error(
+      "The package @dkv/client is missing. Install its file, dkv-client-*.tgz, too",
     );
-    process.exit(1);
   }
   // Windows lacks the shell that starts a node, so the node couldn't say this itself.
   if (args[0] === "node" && process.platform === "win32") {
-    console.error(`dkv: ${NEEDS_WSL}`);
-    process.exit(1);
+    throw new Error(NEEDS_WSL);
   }
   const launcher = LAUNCHERS.get(args[0] ?? "");
   const deno = findDeno(PACKAGE_ROOT);
@@ -171,4 +169,9 @@ async function runOnDeno(args: readonly string[]): Promise<void> {
 
 const args = process.argv.slice(2);
 if (runsOnNode(args)) runCommandLine(args, QUICK_COMMANDS).then(process.exit);
-else runOnDeno(args);
+else {
+  runOnDeno(args).catch((error) => {
+    console.error(`dkv: ${error.message}`);
+    process.exit(1);
+  });
+}

@@ -6,14 +6,28 @@
  */
 
 import { createRequire } from "node:module";
+import { DkvError } from "../../base/errors.ts";
 import { NODE_V8_FLAGS } from "../../cli/launch/node_flags.ts";
 
-/** The path of Deno. The function works even if npm was not allowed to run install scripts. */
+/**
+ * The path of Deno. The function works even if npm was not allowed to run install scripts.
+ *
+ * @throws {DkvError} RUNTIME_UNSUPPORTED if Deno isn't installed
+ */
 export function findDeno(root: string): string {
-  const { runInstall }: { runInstall(): string } = createRequire(root)(
-    "deno/install_api.cjs",
-  );
-  return runInstall();
+  try {
+    const { runInstall }: { runInstall(): string } = createRequire(root)(
+      "deno/install_api.cjs",
+    );
+    return runInstall();
+  } catch (cause) {
+    throw new DkvError(
+      "RUNTIME_UNSUPPORTED",
+      "The package deno, which runs the nodes and most commands, is missing. " +
+        "Install dkv without --omit=optional, on a system that Deno supports (not Alpine)",
+      { cause },
+    );
+  }
 }
 
 /**

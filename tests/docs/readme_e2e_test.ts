@@ -12,6 +12,7 @@ import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
 import { PackedProject } from "../harness/packed.ts";
 import {
   followInstallation,
+  INSTALL_LINES,
   installCommandOf,
   startAfresh,
 } from "./readme_steps.ts";
@@ -40,7 +41,10 @@ needs(
     const project = PackedProject.empty(dir);
     await createCheckout(project.path);
     const [install, ofReadme] = ["docs/tutorial.md", "README.md"].map((page) =>
-      installCommandOf(project, { page, pattern: /npm install git\S+/ })
+      installCommandOf(project, { page, pattern: INSTALL_LINES }).replace(
+        / +# .*/,
+        "",
+      )
     );
     assertEquals(ofReadme, install);
     await runIn(project.path, install!);

@@ -19,6 +19,8 @@ import type { PackedProject } from "../harness/packed.ts";
 import { CHECKOUT } from "./shared_project.ts";
 
 const TUTORIAL = "docs/tutorial.md";
+/** The lines with which README.md and the tutorial install dkv. */
+export const INSTALL_LINES = /npm config set .*\n.*npm install git\S+/;
 
 /** A page with the addresses of these nodes. */
 function pageFor(path: string, nodes: PackedProject["nodes"]): string {
@@ -44,7 +46,7 @@ export function installCommandOf(
   },
 ): string {
   const [command] = Deno.readTextFileSync(ROOT + page).match(pattern)!;
-  return command.replace("git+URL", `git+${url}`);
+  return command.replace(/^\$ /gm, "").replace(/\bURL\b/g, url);
 }
 
 /** Runs the commands that follow the installation, and compares their output with the page's. */
@@ -55,7 +57,7 @@ export async function followInstallation(
   const page = pageFor(path, project.nodes);
   project.write("app.mjs", blocksOf(page, "js")[0]!);
   const commands = commandsOf(page)
-    .filter(({ line }) => !line.startsWith("npm install"));
+    .filter(({ line }) => !/^npm (install|config)/.test(line));
   assertEquals(commands[0]!.line, "npx --no-install dkv cluster");
   await using cluster = project.startCluster();
   await follow(commands, {

@@ -4,10 +4,10 @@ import { assertEquals } from "@std/assert";
 import { pathToFileURL } from "node:url";
 import { RELEASE } from "../../base/version.ts";
 import { installCommandOf } from "../docs/readme_steps.ts";
-import { runIn } from "../docs/shared_project.ts";
-import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
-import { outputOf } from "../harness/outcome.ts";
+import { CHECKOUT, createCheckout, runIn } from "../docs/shared_project.ts";
+import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
 import { PackedProject } from "../harness/packed.ts";
+import { assertOnlyClient, npmCi } from "./partial_installs.ts";
 
 const MANAGERS = "pnpm@12.31.0 bun@1.3.0";
 /** Uses the node, the command and a subpath, through the only name that every manager offers. */
@@ -42,17 +42,25 @@ needs(
   async (t) => {
     await using dir = await tempDir();
     const project = PackedProject.empty(dir);
-    await outputOf(["task", "-q", "pack", "--unpacked", "--out", dir.path]);
-    const push = `sh ${ROOT}scripts/push_built.sh git repository.git release
-      git -C repository.git update-server-info`;
+    await createCheckout(project.path);
+    const file = pathToFileURL(`${dir.path}/repository.git`).href;
+    const page = "docs/runtimes.md";
+    const [build, push] = installCommandOf(project, {
+      page,
+      pattern: /.*pack --unpacked\n.*push_built.*/,
+      url: file,
+    }).split("\n");
+    const publish = (script: string) =>
+      runIn(
+        `${project.path}/${CHECKOUT}`,
+        `${script}\n${push}\ngit -C ../repository.git update-server-info`,
+      );
     await runIn(
       dir.path,
-      `git init -q --bare repository.git; ${push}
-      git -C repository.git symbolic-ref HEAD refs/heads/built
-      npm install --prefix tools ${MANAGERS}`,
+      `git init -q --bare -b built repository.git; npm install --prefix tools ${MANAGERS}`,
     );
+    await publish(build!);
     await using server = serve(dir.path);
-    const file = pathToFileURL(`${dir.path}/repository.git`).href;
     const http = `http://127.0.0.1:${server.addr.port}/repository.git`;
     const run = (line: string) =>
       runIn(
@@ -60,6 +68,8 @@ needs(
         `PATH=$PATH:${dir.path}/tools/node_modules/.bin; ${line}`,
       );
     project.write("app.mjs", PROGRAM);
+    project.write("page.mjs", 'export { connect, Users } from "dkv";');
+    project.write(".npmrc", "allow-git=root");
 
     for (
       const [manager, url] of [["bun", http], ["pnpm", file], [
@@ -73,20 +83,26 @@ needs(
           `\\b${manager} (install|add) .*git\\S+#built`,
         );
         await run(
-          installCommandOf(project, { page: "docs/runtimes.md", pattern, url }),
+          installCommandOf(project, { page, pattern, url }),
         );
         assertEquals(await run("node app.mjs"), "1 null true\n");
+        await run(`bun build --target=browser page.mjs --outfile=bundled.js`);
       });
     }
+
+    await t.step("npm ci works with the flags of build servers", async () => {
+      await run(npmCi("--ignore-scripts --omit=dev"));
+      assertEquals(await run("node app.mjs"), "1 null true\n");
+      await run(npmCi("--omit=optional"));
+      await assertOnlyClient(project);
+    });
 
     await t.step(
       "the next release follows, and npm updates to it",
       async () => {
-        await runIn(
-          dir.path,
-          `mv git/client-${RELEASE} git/client-99.0.0
-        sed -i 's/${RELEASE}\\(["/]\\)/99.0.0\\1/' git/package.json git/client-99.0.0/package.json
-        ${push}`,
+        await publish(
+          `mv dist/git/client-${RELEASE} dist/git/client-99.0.0
+          sed -i 's/${RELEASE}\\(["/]\\)/99.0.0\\1/' dist/git/{,client-99.0.0/}package.json`,
         );
         assertEquals(
           await runIn(dir.path, "git -C repository.git rev-list --count built"),

@@ -97,6 +97,12 @@ await kv.put("first", "");
 await kv.close();
 `;
 
+/** Prints why a connection with TLS to a node without TLS fails. */
+const WRONG_TLS = `
+import { connect } from "@dkv/client";
+await connect(process.argv[2], { tls: {} }).catch((error) => console.log(error.message));
+`;
+
 function deno(...args: readonly string[]): Promise<Outcome> {
   return outcomeOf(args, { env: { NO_COLOR: "1" } });
 }
@@ -249,10 +255,27 @@ async function bundled(
 async function bundleForBrowsers(project: PackedProject): Promise<void> {
   project.write(
     "page.js",
-    exportAll(OWN_ENTRIES.filter((name) => name !== "kv")),
+    exportAll(OWN_ENTRIES.filter((name) => name !== "kv")) +
+      'export { connect as fromDkv, Users } from "dkv";',
   );
   const args = ["page.js", "--bundle", "--platform=browser"];
   await project.run("npx", "--no-install", "esbuild", ...args);
+}
+
+/** The command names the version that it needs, on a Node that reports an older one. */
+async function checkOldNode(project: PackedProject): Promise<void> {
+  project.write(
+    "old.cjs",
+    'Object.defineProperty(process.versions, "node", { value: "22.1.0" });',
+  );
+  const { code, stderr } = await outcomeOf(
+    ["--require=./old.cjs", "node_modules/dkv/bin/dkv.js", "version"],
+    { command: "node", cwd: project.path },
+  );
+  assertEquals([code, stderr], [
+    1,
+    "dkv: This is Node 22.1.0, but dkv needs Node 26 or later\n",
+  ]);
 }
 
 /** Node prints an uncaught error with the name of its class, and with its advice. */
@@ -425,6 +448,7 @@ needs(
     checkReference(project);
     await bundleForBrowsers(project);
     await checkUncaughtError(project);
+    await checkOldNode(project);
     await compile(project);
     await project.run("npx", "--no-install", "dkv", "version");
     const installed = filesIn(`${project.path}/node_modules`);
@@ -475,6 +499,17 @@ needs(
           endpoints,
         );
         await startOwnNode(project, ["npx", "--no-install", "bun"]);
+        project.write("wrong_tls.mjs", WRONG_TLS);
+        assertStringIncludes(
+          await project.run(
+            "npx",
+            "--no-install",
+            "bun",
+            "wrong_tls.mjs",
+            endpoints,
+          ),
+          "the node doesn't use TLS",
+        );
       },
     });
   },

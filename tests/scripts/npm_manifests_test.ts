@@ -2,6 +2,7 @@ import { assertEquals } from "@std/assert";
 import {
   checkoutManifest,
   clientManifest,
+  PLACEHOLDER,
 } from "../../scripts/npm_manifests.ts";
 import { assertGoldenJson } from "../harness/golden_json.ts";
 import { needs } from "../harness/needs.ts";
@@ -15,9 +16,14 @@ needs(
 );
 
 Deno.test("npm manifests: the checkout has no field whose packages Deno would download", () => {
-  const fields = Object.keys(checkoutManifest());
+  const { dependencies, ...rest } = checkoutManifest() as {
+    dependencies: object;
+  };
+  assertEquals(Object.values(dependencies), [`file:${PLACEHOLDER}`]);
   assertEquals(
-    fields.filter((name) => /^(devD|d)ependencies$|^workspaces$/.test(name)),
+    Object.keys(rest).filter((name) =>
+      /^(devDependencies|workspaces)$/.test(name)
+    ),
     [],
   );
 });
