@@ -40,7 +40,9 @@ export async function assertOnlyClient(
   await assertAdvice(["-e", 'require("dkv").startNode()'], { cwd, advice });
 }
 
-/** After an install of the checkout without its build, each import and the command name the cure. */
+/**
+ * After an install of the checkout without its build, each import and the command name the cure.
+ */
 export async function assertUnbuilt(
   { path: cwd }: { path: string },
 ): Promise<void> {
@@ -50,8 +52,9 @@ export async function assertUnbuilt(
 }
 
 /**
- * The script for `npm ci` with flags. A mirror of the registry may lack Deno's packages for other systems, and
- * `npm ci` refuses a lock file that names them without having them. So the script removes the names.
+ * The script for `npm ci` with flags. A mirror of the registry may lack Deno's packages for other
+ * systems, and `npm ci` refuses a lock file that names them without having them. So the script
+ * removes the names.
  */
 export function npmCi(flags: string): string {
   return `node -e '
