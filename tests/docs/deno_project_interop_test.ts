@@ -29,7 +29,7 @@ async function tryOneNode(project: string): Promise<void> {
     'import "@dkv/client/admin";\n' +
       app.replace("connect()", `connect("${address}")`),
   );
-  const script = `deno run --check --allow-net app.ts
+  const script = `deno run --check --allow-net --allow-env='DKV_*' app.ts
     deno task dkv -- get seats/14C --endpoints ${address}`;
   assertEquals((await runIn(project, script)).trim(), "reserved\nann");
 
