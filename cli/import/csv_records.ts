@@ -5,16 +5,17 @@
  */
 
 import { counted } from "../../base/encoding/text.ts";
+import { MIB } from "../../base/limits.ts";
 import { CommandError } from "../exit.ts";
-import { atLine } from "../text_input.ts";
+import { atLine, LineError } from "../text_input.ts";
 import {
-  COLUMN_TYPES,
-  type ColumnType,
-  type DecimalMark,
-  type NumberStyle,
-  typedCellJson,
-} from "./csv_cells.ts";
-import { readRows, type Row } from "./csv_rows.ts";
+  type Dialect,
+  namesOf,
+  ROW_NAME,
+  TITLE_ADVICE,
+} from "./csv_dialect.ts";
+import { readRows, type Row, type RowOptions } from "./csv_rows.ts";
+import { nestedObject } from "./field_paths.ts";
 import {
   type Format,
   type ImportedRecord,
@@ -22,134 +23,163 @@ import {
   type KeyRule,
   utf8Of,
 } from "./format.ts";
+import {
+  type Converter,
+  convertersOf,
+  type TypeOptions,
+} from "./typed_values.ts";
 
-/** For each type, the names of its columns. A text may be several names, with commas. */
-type TypedColumns = Readonly<Record<ColumnType, readonly string[]>>;
+export type CsvOptions = KeyRule & RowOptions & TypeOptions;
 
-export interface CsvOptions extends KeyRule, TypedColumns {
-  readonly decimal: DecimalMark | undefined;
-}
-
-interface Column {
-  /** Empty if the header has no name for the column. */
-  readonly name: string;
-  /** The name as JSON, with its colon. */
-  readonly label: string;
-  /** Undefined for text. */
-  readonly type: ColumnType | undefined;
-}
+/** Each record repeats the header, so a small piece of a file can make very many bytes. */
+const BATCH_BYTES = MIB;
+/** Marks the places of the cells in the JSON of a record. JSON has it only as an escape. */
+const MARK = "\0";
+const TOTALS = /^(grand )?(totals?|sum):?$/i;
 
 export function csvRecords(options: CsvOptions): Format {
   return async function* (pieces, skipped) {
     let table: Table | undefined;
-    for await (const { dialect, rows } of readRows(pieces, options.key)) {
+    let number = 0;
+    let last: Row | undefined;
+    for await (const { dialect, rows } of readRows(pieces, options)) {
       const records: ImportedRecord[] = [];
+      let bytes = 0;
       for (const row of rows) {
-        atLine(row.line, () => {
-          if (table === undefined) {
-            table = new Table(row.cells, { ...options, ...dialect });
-          } else if (row.line > skipped) records.push(table.recordOf(row));
-        });
+        if (table === undefined) {
+          table = atLine(row.line, () => new Table(row, { options, dialect }));
+          continue;
+        }
+        number++;
+        last = row;
+        if (row.line <= skipped) continue;
+        const record = atLine(row.line, () => table!.recordOf(row, number));
+        records.push(record);
+        if ((bytes += record.value.length) < BATCH_BYTES) continue;
+        yield records.splice(0);
+        bytes = 0;
       }
       yield records;
     }
+    if (last && options["last-line"] === undefined) refuseTotals(last);
   };
+}
+
+/** A spreadsheet's row of totals would pass for a record, and double every sum. */
+function refuseTotals({ line, cells }: Row): void {
+  if (!TOTALS.test(cells.find((cell) => cell?.trim())!.trim())) return;
+  throw new LineError(
+    line,
+    `the last row seems to have totals. Pass --last-line ${
+      line - 1
+    } to leave it out, or --last-line ${line} to import it`,
+  );
 }
 
 /** The columns of a file. Its methods throw a `CommandError`, to which the caller adds the line. */
 class Table {
-  readonly #options: CsvOptions & NumberStyle;
-  readonly #columns: readonly Column[];
-  /** The position of the column of the key. */
+  readonly #rule: KeyRule;
+  readonly #header: Row["cells"];
+  /** Empty for a column without a name. */
+  readonly #names: readonly string[];
+  /** Undefined for a column of texts. */
+  readonly #converters: readonly (Converter | undefined)[];
+  /** The positions of the columns without a name. */
+  readonly #unnamed: readonly number[];
+  /** The position of the column of the key; -1 if the rows are numbered. */
   readonly #keyAt: number;
+  readonly #template: Template;
+  /** For a row without a name, as in a spreadsheet whose table begins in the second column. */
+  readonly #templateWithoutRowName: Template | undefined;
 
-  constructor(names: readonly string[], options: CsvOptions & NumberStyle) {
+  constructor(
+    { cells }: Row,
+    { options, dialect }: { options: CsvOptions; dialect: Dialect },
+  ) {
+    const names = this.#names = namesOf(cells);
     const seen = new Set<string>();
     for (const name of names.filter((name) => name !== "")) {
       if (seen.has(name)) {
-        throw new CommandError(`the header has the column ${name} twice`);
+        throw new CommandError(
+          `the header has the column ${name} twice. Rename one of them`,
+        );
       }
       seen.add(name);
     }
-    const types = typesOf(seen, options);
-    this.#options = options;
-    this.#keyAt = names.indexOf(options.key);
-    this.#columns = names.map((name) => (
-      { name, label: `${JSON.stringify(name)}:`, type: types.get(name) }
-    ));
-  }
-
-  recordOf({ line, cells }: Row): ImportedRecord {
-    this.#checkShape(cells);
-    const fields: string[] = [];
-    for (const [at, column] of this.#columns.entries()) {
-      const cell = cells[at]!;
-      if (column.name !== "") {
-        fields.push(column.label + this.#jsonOf(cell, column));
-      } else if (cell.trim() !== "") {
-        throw new CommandError(`the header has no name for column ${at + 1}`);
-      }
-    }
-    const id = cells[this.#keyAt]!;
-    const key = keyOfRow(id, this.#options);
-    // Nobody would see such a space in the key, and no program would find the record.
-    if (id !== id.trim()) {
+    // Spreadsheets write semicolons in the countries that have a decimal comma.
+    const mayHaveThousands = !dialect.delimiter.includes(",");
+    const converters = convertersOf(options, { names: seen, mayHaveThousands });
+    for (const [name, { type }] of converters) {
+      if (seen.has(name)) continue;
       throw new CommandError(
-        `${this.#options.key} begins or ends with a space`,
+        `the header has no column ${name}, which --${type} names. ${TITLE_ADVICE}`,
       );
     }
-    return { line, key, value: utf8Of(`{${fields.join()}}`, "the row") };
+    this.#rule = options;
+    this.#header = cells;
+    this.#converters = names.map((name) => converters.get(name));
+    this.#unnamed = names.flatMap((name, at) => name === "" ? [at] : []);
+    this.#keyAt = options.key === undefined ? -1 : names.indexOf(options.key);
+    this.#template = templateOf(names);
+    if (!cells[0] && names[0] === ROW_NAME) {
+      this.#templateWithoutRowName = templateOf(names.with(0, ""));
+    }
   }
 
-  #checkShape(cells: readonly string[]): void {
-    const { length } = this.#columns;
+  /** @param number The position of the row among the records, from 1. */
+  recordOf({ line, cells }: Row, number: number): ImportedRecord {
+    this.#checkShape(cells);
+    const template = (!cells[0]?.trim() && this.#templateWithoutRowName) ||
+      this.#template;
+    let json = "";
+    for (const part of template) {
+      json += typeof part === "string"
+        ? part
+        : this.#jsonOf(cells[part]!, part);
+    }
+    const id = this.#keyAt < 0 ? `${number}` : cells[this.#keyAt] ?? "";
+    const key = keyOfRow(id, this.#rule);
+    // Nobody would see such a space in the key, and no program would find the record.
+    if (id !== id.trim()) {
+      throw new CommandError(`${this.#rule.key} begins or ends with a space`);
+    }
+    return { line, key, value: utf8Of(json, "the row") };
+  }
+
+  #checkShape(cells: Row["cells"]): void {
+    const { length } = this.#names;
     if (cells.length !== length) {
       const advice = cells.length > length
-        ? ". A cell needs double quotes if it contains the delimiter, for example as a decimal comma"
-        : "";
+        ? `. A cell needs double quotes if it contains the delimiter, for example as a decimal comma. ${TITLE_ADVICE}`
+        : ". If notes are below the table, pass --last-line N";
       const count = counted(cells.length, "cell");
       throw new CommandError(
         `the row has ${count}, but the header has ${length}${advice}`,
       );
     }
-    if (this.#columns.every(({ name }, at) => name === cells[at])) {
+    if (this.#header.every((name, at) => name === cells[at])) {
       throw new CommandError("the row repeats the header");
     }
+    const at = this.#unnamed.find((at) => cells[at]?.trim());
+    if (at === undefined) return;
+    throw new CommandError(
+      `the header has no name for column ${at + 1}. ${TITLE_ADVICE}`,
+    );
   }
 
-  #jsonOf(cell: string, { name, type }: Column): string {
-    if (type === undefined) return JSON.stringify(cell);
-    try {
-      return typedCellJson(cell, { type, style: this.#options });
-    } catch (error) {
-      if (!(error instanceof CommandError)) throw error;
-      throw new CommandError(`${name} ${error.message}`);
-    }
+  #jsonOf(cell: string | null, at: number): string {
+    const converter = this.#converters[at];
+    return converter && cell !== null
+      ? converter.jsonOf(cell)
+      : JSON.stringify(cell);
   }
 }
 
-/** The type of each column that an option names. */
-function typesOf(
-  names: ReadonlySet<string>,
-  options: TypedColumns,
-): Map<string, ColumnType> {
-  const types = new Map<string, ColumnType>();
-  for (const type of COLUMN_TYPES) {
-    const named = options[type].flatMap((list) =>
-      names.has(list) ? [list] : list.split(",").map((name) => name.trim())
-    );
-    for (const name of named) {
-      if (!names.has(name)) {
-        throw new CommandError(
-          `the header has no column ${name}, which --${type} names`,
-        );
-      }
-      const other = types.get(name) ?? type;
-      if (other !== type) {
-        throw new CommandError(`both --${other} and --${type} name ${name}`);
-      }
-      types.set(name, type);
-    }
-  }
-  return types;
+/** The JSON of a record, as texts and the positions of the cells between them. */
+type Template = readonly (string | number)[];
+
+function templateOf(names: readonly string[]): Template {
+  const entries = names.map((name, at) => [name, MARK + at + MARK] as const);
+  return nestedObject(entries.filter(([name]) => name !== "")).split(MARK)
+    .map((part, at) => at % 2 === 0 ? part : Number(part));
 }

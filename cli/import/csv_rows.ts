@@ -1,118 +1,94 @@
 /**
  * Splits a CSV file (RFC 4180) into rows, with csv-parse.
  *
- * The first row that isn't empty is the header, and shows how the file is written. The delimiter
- * is the comma, semicolon or tab with which the header has the column of the key. If the header
- * has spaces around its names, the spaces around all cells are padding.
- *
  * @module
  */
 
-import { CsvError, type Options, Parser } from "csv-parse";
-import { parse as parseText } from "csv-parse/sync";
-import { countLineEnds, shortened } from "../../base/encoding/text.ts";
+import { Buffer } from "node:buffer";
+import { CsvError, type InfoField, Parser } from "csv-parse";
+import { countLineEnds } from "../../base/encoding/text.ts";
 import { KIB } from "../../base/limits.ts";
-import { LINE_CHARACTERS_MAX, LineError } from "../text_input.ts";
+import { CommandError } from "../exit.ts";
+import { LineError } from "../text_input.ts";
+import { type CsvForm, type Dialect, dialectOf } from "./csv_dialect.ts";
 
 export interface Row {
   /** The line in which the row begins. */
   readonly line: number;
-  readonly cells: readonly string[];
+  /** Null for an empty cell without quotes, which is how psql writes NULL. */
+  readonly cells: readonly (string | null)[];
 }
 
-export interface Dialect {
-  readonly delimiter: string;
-  /** True if spaces around cells are padding. Within double quotes, they never are. */
-  readonly trim: boolean;
+export interface RowOptions extends CsvForm {
+  /** Further texts that stand for null without quotes, such as R's `NA`. */
+  readonly null?: readonly string[];
+  /** The rows that begin after this line are no part of the table. */
+  readonly "last-line"?: number | undefined;
 }
 
-const DELIMITERS: readonly string[] = [",", ";", "\t"];
 /** The header must end within this many characters. */
 const HEAD_CHARACTERS_MAX = 256 * KIB;
+/** Four times the columns of a spreadsheet. csv-parse's limit on a row counts no empty cells. */
+const CELLS_MAX = 65_536;
 
-const OPTIONS = {
-  record_delimiter: ["\r\n", "\n", "\r"],
-  skip_empty_lines: true,
-  // Spreadsheets save empty rows of any width. The caller checks the width of the other rows.
-  relax_column_count: true,
-  max_record_size: LINE_CHARACTERS_MAX,
-} satisfies Options;
-
+const UNQUOTED_ADVICE = "If the file doesn't quote its cells, pass --unquoted";
+const MISPLACED_QUOTE =
+  `a double quote is misplaced. Write a quoted cell that contains one as "5"" disk". ${UNQUOTED_ADVICE}`;
 /** dkv's words for the mistakes that csv-parse finds. Its own messages quote the cells. */
 const CAUSES: Readonly<Record<string, string>> = {
-  CSV_QUOTE_NOT_CLOSED: "a cell begins with a double quote that nothing closes",
-  CSV_MAX_RECORD_SIZE: `longer than ${LINE_CHARACTERS_MAX} characters`,
+  CSV_QUOTE_NOT_CLOSED:
+    `a cell begins with a double quote that nothing closes. ${UNQUOTED_ADVICE}`,
+  CSV_MAX_RECORD_SIZE: "the row is longer than any value that can be stored",
 };
-const MISPLACED_QUOTE =
-  'a double quote is misplaced. Write a cell that contains one as "5"" disk"';
 
 /**
  * Yields the rows that end in each piece of text, beginning with the header, and without the empty
  * rows.
  *
- * @throws {LineError} if the header lacks the column `key`, or a row isn't CSV.
+ * @throws {LineError} if the header doesn't fit the options, or a row isn't CSV.
  */
 export async function* readRows(
   pieces: AsyncIterable<string>,
-  key: string,
+  options: RowOptions,
 ): AsyncGenerator<{ dialect: Dialect; rows: Row[] }, void, undefined> {
   let parser: RowParser | undefined;
   let head = "";
+  const start = () => new RowParser(dialectOf(head, options), options);
   for await (const piece of pieces) {
     if (parser !== undefined) yield await parser.add(piece);
     else if ((head += piece).length > HEAD_CHARACTERS_MAX) {
-      parser = new RowParser(dialectOf(head, key));
-      yield await parser.add(head);
+      yield await (parser = start()).add(head);
     }
   }
-  if (parser === undefined) {
-    parser = new RowParser(dialectOf(head, key));
-    yield await parser.add(head);
-  }
+  if (parser === undefined) yield await (parser = start()).add(head);
   yield await parser.add(null);
-}
-
-function dialectOf(head: string, key: string): Dialect {
-  for (const delimiter of DELIMITERS) {
-    const names = headerOf(head, { delimiter, trim: true });
-    if (!names.includes(key)) continue;
-    const exact = headerOf(head, { delimiter, trim: false });
-    return { delimiter, trim: exact.join() !== names.join() };
-  }
-  const [, above = "", header = ""] = head.match(/^([\s,;]*)(.*)/) ?? [];
-  throw new LineError(
-    1 + countLineEnds(above),
-    `the header has no column ${key}, which --key names: ${
-      JSON.stringify(shortened(header, 100))
-    }. The first row must name the columns, with commas, semicolons or tabs between them. If a title is above it, remove the title`,
-  );
-}
-
-/** The names in the first row that isn't empty; none if that row isn't CSV in this dialect. */
-function headerOf(head: string, dialect: Dialect): readonly string[] {
-  const options = { skip_records_with_empty_values: true, to: 1 };
-  try {
-    return parseText(head, { ...OPTIONS, ...dialect, ...options })[0] ?? [];
-  } catch (error) {
-    if (error instanceof CsvError) return [];
-    throw error;
-  }
 }
 
 /** Gives pieces of text to csv-parse, and numbers the rows. */
 class RowParser {
   readonly #dialect: Dialect;
+  readonly #nulls: readonly string[];
+  readonly #lastLine: number;
   readonly #parser: Parser;
   #rows: Row[] = [];
-  /** The lines of all earlier rows. The count of csv-parse takes CRLF in a cell for two lines. */
-  #rowLines = 0;
+  #hasHeader = false;
+  /** Where the current row begins. The count of csv-parse takes CRLF in a cell for two lines. */
+  #line: number;
+  /** Where the current cell begins in the file. */
+  #cellStartBytes = 0;
 
-  constructor(dialect: Dialect) {
+  constructor(dialect: Dialect, options: RowOptions) {
     this.#dialect = dialect;
-    this.#parser = new Parser({ ...OPTIONS, ...dialect });
+    this.#nulls = options.null ?? [];
+    this.#lastLine = options["last-line"] ?? Infinity;
+    this.#line = dialect.from_line;
+    this.#parser = new Parser({
+      ...dialect,
+      cast: (text, info) => this.#cellOf(text, info),
+    });
     // Takes each row in place of the stream's buffer, while `info` still describes that row. The
     // option `on_record` could do that, too, but copies `info` twice for each row.
-    this.#parser.push = (cells: string[] | null) => {
+    this.#parser.push = (cells: Row["cells"] | null) => {
       if (cells !== null) this.#take(cells);
       return true;
     };
@@ -123,25 +99,54 @@ class RowParser {
   /** Parses the next piece, or the end of the file for null. */
   async add(piece: string | null): Promise<{ dialect: Dialect; rows: Row[] }> {
     const error = await new Promise<unknown>((resolve) => {
-      if (piece === null) this.#parser.end(resolve as () => void);
+      if (this.#isPastEnd) resolve(null);
+      else if (piece === null) this.#parser.end(resolve as () => void);
       else this.#parser.write(piece, resolve);
-    });
+    }).then((error) => this.#isPastEnd ? null : error);
     if (error instanceof CsvError) {
-      throw new LineError(this.#line(), CAUSES[error.code] ?? MISPLACED_QUOTE);
+      throw new LineError(this.#line, CAUSES[error.code] ?? MISPLACED_QUOTE);
+    }
+    if (error instanceof CommandError) {
+      throw new LineError(this.#line, error.message);
     }
     if (error) throw error;
     return { dialect: this.#dialect, rows: this.#rows.splice(0) };
   }
 
-  /** The line in which the current row begins. */
-  #line(): number {
-    return 1 + this.#rowLines + this.#parser.info.empty_lines;
+  /** The option `to_line` would use the count of csv-parse. */
+  get #isPastEnd(): boolean {
+    return this.#line > this.#lastLine;
   }
 
-  #take(cells: string[]): void {
-    if (cells.some((cell) => cell.trim() !== "")) {
-      this.#rows.push({ line: this.#line(), cells });
+  #cellOf(text: string, { quoting, index, bytes }: InfoField): string | null {
+    if (index >= CELLS_MAX) {
+      throw new CommandError(`the row has more than ${CELLS_MAX} cells`);
     }
-    this.#rowLines += 1 + countLineEnds(cells.join());
+    const writtenBytes = bytes - this.#cellStartBytes;
+    this.#cellStartBytes = bytes + 1;
+    if (quoting) {
+      // `relax_quotes` also accepts text after a closing quote, and puts the opening quote back.
+      // A forgotten quote would then join two rows. Such a cell is shorter than its proper form.
+      const isBroken = text.startsWith('"') &&
+        writtenBytes < Buffer.byteLength(`"${text.replaceAll('"', '""')}"`);
+      if (isBroken) throw new CommandError(MISPLACED_QUOTE);
+      return text;
+    }
+    // After padding, a quote may have been meant to open the cell.
+    if (this.#dialect.quote && /^\s+"/.test(text)) {
+      throw new CommandError(MISPLACED_QUOTE);
+    }
+    const isNull = text === "" ||
+      (this.#hasHeader && this.#nulls.includes(text));
+    return isNull ? null : text;
+  }
+
+  #take(cells: Row["cells"]): void {
+    if (!this.#isPastEnd && cells.some((cell) => cell?.trim())) {
+      this.#rows.push({ line: this.#line, cells });
+      this.#hasHeader = true;
+    }
+    this.#line += 1 + countLineEnds(cells.join());
+    this.#cellStartBytes = this.#parser.info.bytes;
   }
 }

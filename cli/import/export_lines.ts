@@ -16,8 +16,13 @@ import type { KeyValueRecord } from "../../client/admin/export_format.ts";
 import { timeProblem, typedTime } from "../../proto/formats/typed_time.ts";
 import { CommandError } from "../exit.ts";
 import { atLine, LineError } from "../text_input.ts";
-import { type ExportFrame, type Format, utf8Of } from "./format.ts";
-import { fieldsOf, readObjects } from "./json_objects.ts";
+import {
+  EMPTY_INPUT,
+  type ExportFrame,
+  type Format,
+  utf8Of,
+} from "./format.ts";
+import { atObject, fieldsOf, readObjects } from "./json_objects.ts";
 
 /** The JSON of each field of a line, by name. */
 type Fields = ReadonlyMap<string, string>;
@@ -37,7 +42,6 @@ const FORM =
 const FRAME_REGEXP =
   /^{"revision":\d+,("endsWithChecksum":true|"crc32":(\d+))}$/;
 const IF_EDITED = "If you have edited it, add --unverified";
-const EMPTY = "the input is empty. Has the command that wrote it failed?";
 
 /**
  * A moment of 1973. A lower `expiresAtMs` is a time in seconds, a duration, or stands for "never".
@@ -59,18 +63,20 @@ export function exportLines(
     const checksum = isUnverified ? null : new ExportChecksum();
     let lastLine = 0;
     for await (const objects of readObjects(pieces)) {
-      yield objects.flatMap(({ line, text }) =>
-        atLine(lastLine = line, () => {
+      yield objects.flatMap((object) =>
+        atObject(object, () => {
+          const { line, ordinal, text } = object;
+          lastLine = line;
           checksum?.add(text);
           if (line <= skipped) return [];
           const record = parseRecord(text);
           if ("revision" in record) return record;
-          return { ...record, key: place(record.key), line };
+          return { ...record, key: place(record.key), line, ordinal };
         })
       );
     }
     // Even an export without keys has two lines.
-    if (lastLine === 0) throw new LineError(1, EMPTY);
+    if (lastLine === 0) throw new LineError(1, EMPTY_INPUT);
     atLine(lastLine, () => checksum?.end());
   };
 }
@@ -124,9 +130,7 @@ class ExportChecksum {
  */
 export function parseRecord(line: string): KeyValueRecord | ExportFrame {
   const fields = fieldsOf(line);
-  const isFrame = fields.has("revision") &&
-    fields.keys().every((name) => FRAME_FIELDS.has(name));
-  if (isFrame) {
+  if (isFrame(fields)) {
     const revision = valueOf(fields, "revision");
     if (Number.isSafeInteger(revision)) return { revision: Number(revision) };
     throw new CommandError("revision is not an integer");
@@ -137,6 +141,19 @@ export function parseRecord(line: string): KeyValueRecord | ExportFrame {
   const value = bytesOf(fields, "value");
   const expiresAtMs = expiryOf(fields);
   return expiresAtMs === null ? { key, value } : { key, value, expiresAtMs };
+}
+
+function isFrame(fields: Fields): boolean {
+  return fields.has("revision") &&
+    fields.keys().every((name) => FRAME_FIELDS.has(name));
+}
+
+/** True if an object has the form that this module reads. */
+export function isExportLine(fields: Fields): boolean {
+  const has = (name: string) => fields.has(name) || fields.has(`${name}Base64`);
+  return isFrame(fields) ||
+    (has("key") && has("value") &&
+      fields.keys().every((name) => RECORD_FIELDS.has(name)));
 }
 
 function refuseOtherFields(fields: Fields): void {

@@ -15,8 +15,8 @@ import { LowLevel } from "../../client/low_level.ts";
 import { deadlineOf, leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import { checkWrite } from "../../store/validate.ts";
 import { ProgressBar } from "../terminal.ts";
-import { inFile, LineError } from "../text_input.ts";
-import type { ImportedRecord } from "./format.ts";
+import { inFile } from "../text_input.ts";
+import { errorAt, type ImportedRecord } from "./format.ts";
 import type { TotalQuota } from "./quota.ts";
 import { SeenKeys } from "./seen_keys.ts";
 import type { ImportSource } from "./source.ts";
@@ -60,18 +60,19 @@ export async function checkRecords(
 
 /** Applies the limits that every cluster has. @throws {LineError} */
 function checkLimits(
-  { key, value, expiresAtMs = 0, line }: ImportedRecord,
+  record: ImportedRecord,
 ): void {
-  if (key.length === 0) throw new LineError(line, "The key is empty");
+  const { key, value, expiresAtMs = 0 } = record;
+  if (key.length === 0) throw errorAt(record, "The key is empty");
   if (key.length > LIMITS.keyBytesMax) {
-    throw new LineError(
-      line,
+    throw errorAt(
+      record,
       `The key is too large: ${key.length} bytes, at most ${LIMITS.keyBytesMax} (keyBytesMax)`,
     );
   }
   if (expiresAtMs > EXPIRY_MS_MAX) {
-    throw new LineError(
-      line,
+    throw errorAt(
+      record,
       `A key can't expire after ${formatTime(EXPIRY_MS_MAX)}`,
     );
   }
@@ -87,7 +88,7 @@ function checkLimits(
     );
   } catch (error) {
     if (!(error instanceof DkvError)) throw error;
-    throw new LineError(line, error.message);
+    throw errorAt(record, error.message);
   }
 }
 
@@ -98,9 +99,10 @@ function checkLimits(
  * @throws {LineError}
  */
 async function checkSize(
-  { key, value, line }: ImportedRecord,
+  record: ImportedRecord,
   client: Client,
 ): Promise<void> {
+  const { key, value } = record;
   if (value.length <= SETTINGS.requestBytesMax.min) return;
   try {
     await new LowLevel(client).transact({
@@ -109,6 +111,6 @@ async function checkSize(
     });
   } catch (error) {
     if (!hasCode(error, "VALUE_TOO_LARGE", "REQUEST_TOO_LARGE")) throw error;
-    throw new LineError(line, attemptText(error));
+    throw errorAt(record, attemptText(error));
   }
 }

@@ -9,18 +9,39 @@ import { choice, number, repeated, text, toggle, valued } from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
 import { PATIENT_FLAGS } from "../transfer.ts";
 
+/** What can separate the cells of a CSV file, by the words of `--delimiter`. */
+export const DELIMITERS = {
+  comma: ",",
+  semicolon: ";",
+  tab: "\t",
+  pipe: "|",
+} as const;
+
 /** The flags that decide which keys and values a file becomes. */
 export const READING_FLAGS = {
-  prefix: valued("P", "with --key or --old-prefix: start keys with P", String),
-  key: text("FIELD", "store whole records; FIELD completes each key"),
-  csv: toggle("the file is CSV, with a header"),
-  number: repeated("A,B", "CSV columns that have numbers"),
-  boolean: repeated("A,B", "CSV columns that have true and false"),
-  date: repeated("A,B", "CSV columns that have days or times"),
+  prefix: valued("P", "start keys with P, which ends in / or :", String),
+  key: text("FIELD", "FIELD completes each key; default: 1, 2, 3, …"),
+  array: text("PATH", "the records are this array in a JSON object"),
+  number: repeated("A,B", "fields that have numbers"),
+  boolean: repeated("A,B", "fields that have true and false"),
+  date: repeated("A,B", "fields that have days or times"),
   decimal: choice("MARK", "point or comma, in these numbers", [
     "point",
     "comma",
   ]),
+  zone: text("NAME", "zone of days and times without one, such as UTC"),
+  csv: toggle("the file is CSV, with a header"),
+  delimiter: choice(
+    "NAME",
+    "CSV: comma, semicolon, tab or pipe",
+    Object.keys(DELIMITERS) as (keyof typeof DELIMITERS)[],
+  ),
+  "header-line": number("CSV: the header is in line N, below a title", {
+    min: 1,
+  }),
+  "last-line": number("CSV: the table ends in line N, above notes", { min: 1 }),
+  null: repeated("TEXT", "CSV: a cell that means null, such as NA"),
+  unquoted: toggle("CSV: double quotes are ordinary characters"),
   "old-prefix": valued("P", "move an export's keys from P to --prefix", String),
 };
 

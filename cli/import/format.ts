@@ -7,10 +7,25 @@
 
 import type { KeyValueRecord } from "../../client/admin/export_format.ts";
 import { CommandError } from "../exit.ts";
+import { LineError } from "../text_input.ts";
 
-/** A key with its value, and the line in which its text begins. */
-export interface ImportedRecord extends KeyValueRecord {
+export const EMPTY_INPUT =
+  "the input is empty. Has the command that wrote it failed?";
+export const NUMBERING_ADVICE = "To number the records, leave out --key";
+
+/** Where the text of a record begins. */
+export interface Place {
   readonly line: number;
+  /** The position among the file's records, from 1. Only if a line may have several records. */
+  readonly ordinal?: number | undefined;
+}
+
+/** A key with its value. */
+export interface ImportedRecord extends KeyValueRecord, Place {}
+
+/** The mistake of a record. */
+export function errorAt({ line, ordinal }: Place, cause: string): LineError {
+  return new LineError(line, ordinal ? `${cause} (record ${ordinal})` : cause);
 }
 
 /** The first or the last line of an export. */
@@ -33,7 +48,8 @@ export type Format = (
 /** How the rows of a table get their keys: the prefix, followed by the value of a field. */
 export interface KeyRule {
   readonly prefix: string;
-  readonly key: string;
+  /** Without a field, the rows are numbered from 1. */
+  readonly key?: string | undefined;
 }
 
 const encoder = new TextEncoder();
@@ -45,7 +61,12 @@ export function utf8Of(text: string, name: string): Uint8Array {
 }
 
 /** @throws {CommandError} if the row has no id, so that its key would be the prefix itself. */
-export function keyOfRow(id: string, { prefix, key }: KeyRule): Uint8Array {
+export function keyOfRow(
+  id: string,
+  { prefix, key = "the key" }: KeyRule,
+): Uint8Array {
   if (id.trim() !== "") return utf8Of(prefix + id, key);
-  throw new CommandError(`${key} is empty, so the record has no key`);
+  throw new CommandError(
+    `${key} is empty, so the record has no key. ${NUMBERING_ADVICE}`,
+  );
 }

@@ -11,6 +11,8 @@
  */
 
 import { errorOfStep, hasCode } from "../../base/errors.ts";
+import { BUILT_IN_ZONES } from "../../base/time/built_in_zones.ts";
+import type { TimeZone } from "../../base/time/time_zone.ts";
 import {
   raiseUnusedShards,
   shardStates,
@@ -18,13 +20,13 @@ import {
 import type { Client } from "../../client/client.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { connect } from "../connection.ts";
-import { EXIT, exitCodeOf, UsageError } from "../exit.ts";
+import { CommandError, EXIT, exitCodeOf, UsageError } from "../exit.ts";
+import { quoteForShell } from "../launch/exec.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
 import { note, ProgressBar, StopSignals } from "../terminal.ts";
 import { PATIENT, summary } from "../transfer.ts";
 import { noteMomentBefore } from "../way_back.ts";
 import { BatchWriter } from "./batch_writer.ts";
-import { COLUMN_TYPES } from "./csv_cells.ts";
 import { csvRecords } from "./csv_records.ts";
 import { exportLines } from "./export_lines.ts";
 import { checkRecords } from "./first_pass.ts";
@@ -33,6 +35,7 @@ import type { Format } from "./format.ts";
 import { jsonRecords } from "./json_records.ts";
 import { totalQuotaOf } from "./quota.ts";
 import { ImportSource } from "./source.ts";
+import { FIELD_TYPES } from "./typed_values.ts";
 
 /**
  * An import continues this many revisions after the export's revision, because the exported cluster
@@ -69,6 +72,7 @@ export async function runImport(cli: ImportInvocation): Promise<number> {
       signal: stop.abortSignal,
       needsDistinctKeys: cli.flags.key !== undefined,
     });
+    await checkNumbering(cli, client);
     const progress = new ProgressBar("importing");
     await source.each(stop.abortSignal, async (record) => {
       if (isFirst) {
@@ -102,27 +106,74 @@ export async function runImport(cli: ImportInvocation): Promise<number> {
 
 /** @throws {UsageError} if the flags don't fit together. */
 function formatOf(cli: ImportInvocation): Format {
-  const { prefix, key, csv, "old-prefix": from, unverified } = cli.flags;
-  if (!csv) cli.refuse([...COLUMN_TYPES, "decimal"], "requires --csv");
-  if (key === undefined) cli.refuse(["csv"], "requires --key COLUMN");
-  else cli.refuse(["old-prefix", "unverified"], "can't be combined with --key");
+  const { prefix, csv, "old-prefix": from, unverified: isUnverified } =
+    cli.flags;
+  const ofRecords = [
+    "key",
+    "csv",
+    "array",
+    ...FIELD_TYPES,
+    "decimal",
+    "zone",
+  ] as const;
+  if (csv) cli.refuse(["array"], "can't be combined with --csv");
+  else {cli.refuse(
+      ["delimiter", "header-line", "last-line", "null", "unquoted"],
+      "requires --csv",
+    );}
   if (prefix === undefined) {
-    cli.refuse(["key", "old-prefix"], "requires --prefix P");
-    return exportLines({ isUnverified: unverified });
+    cli.refuse([...ofRecords, "old-prefix"], "requires --prefix P");
+    return exportLines({ isUnverified });
   }
-  if (key !== undefined) {
-    const options = { ...cli.flags, prefix, key };
-    return csv ? csvRecords(options) : jsonRecords(options);
+  // Otherwise, `--prefix user` would make the key `user7`, which no collection has.
+  if (!/(^|[/:])$/.test(prefix)) {
+    throw new UsageError(
+      `--prefix must end in / or :, as in --prefix ${
+        quoteForShell(`${prefix}/`)
+      }`,
+    );
   }
   if (from !== undefined) {
-    return exportLines({
-      isUnverified: unverified,
-      move: { from, to: prefix },
-    });
+    cli.refuse(ofRecords, "can't be combined with --old-prefix");
+    return exportLines({ isUnverified, move: { from, to: prefix } });
   }
+  cli.refuse(["unverified"], "with --prefix requires --old-prefix P");
+  if (cli.flags.date.length === 0) cli.refuse(["zone"], "requires --date");
+  const options = { ...cli.flags, prefix, zone: zoneOf(cli.flags.zone) };
+  return csv ? csvRecords(options) : jsonRecords(options);
+}
+
+function zoneOf(name: string | undefined): TimeZone | undefined {
+  const zone = name === undefined ? undefined : BUILT_IN_ZONES.find(name);
+  if (zone !== null) return zone;
   throw new UsageError(
-    "--prefix requires --key FIELD for records, or --old-prefix P for an export",
+    `--zone must be a zone such as UTC or Europe/Berlin, not ${
+      JSON.stringify(name)
+    }`,
   );
+}
+
+/**
+ * Refuses to number records under a prefix that has keys. They would replace unrelated records,
+ * such as the records of an earlier file.
+ */
+async function checkNumbering(
+  { flags }: ImportInvocation,
+  client: Client,
+): Promise<void> {
+  const { prefix, key, "old-prefix": from, resume, "skip-lines": skipped } =
+    flags;
+  const isNumbered = key === undefined && from === undefined;
+  if (prefix === undefined || !isNumbered || resume || skipped !== undefined) {
+    return;
+  }
+  for await (const _ of client.list({ prefix, limit: 1 })) {
+    throw new CommandError(
+      `The prefix ${
+        JSON.stringify(prefix)
+      } has keys, which numbered records could replace. Pass another --prefix, or --key FIELD`,
+    );
+  }
 }
 
 /** Where the records go, and how they are read. A resumed import must have the same. */

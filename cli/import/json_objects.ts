@@ -9,36 +9,85 @@
  *                    }
  * ```
  *
- * Outside of an array, an object can have several lines only if its first line is `{`. So a line
- * that lacks its last bracket is a mistake of its own, and doesn't swallow the following lines.
+ * An object can have several lines. But it ends before a line that begins with a `{` which JSON
+ * doesn't allow there. So a line that lacks its last bracket is a mistake of its own, and doesn't
+ * swallow the following lines.
  *
  * @module
  */
 
-import { membersOf } from "../../proto/formats/json_text.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { countParts, membersOf } from "../../proto/formats/json_text.ts";
 import { CommandError } from "../exit.ts";
-import { checkLength, LineError } from "../text_input.ts";
+import { LINE_CHARACTERS_MAX, LineError } from "../text_input.ts";
+import { EMPTY_INPUT, errorAt, type Place } from "./format.ts";
+import { arrayAdvice, onlyArray } from "./json_wrapper.ts";
+
+/**
+ * A text that is longer than any value is valid only because of escapes in its strings. With more
+ * objects, arrays and commas than this, it is refused before parsing it takes gigabytes.
+ */
+const LONG_TEXT_PARTS_MAX = 100_000;
 
 /** The text of one object, or of whatever stands in the place of an object. */
-export interface ObjectText {
-  /** The line in which the text begins. */
-  readonly line: number;
+export interface ObjectText extends Place {
   readonly text: string;
+  /** True for the file's first object, unless it is in an array. It may hold all the records. */
+  readonly mayBeWrapper: boolean;
 }
 
 /**
  * Yields the objects that end in each piece of text.
  *
- * @throws {LineError} if an object is too long, or an array doesn't end.
+ * @param array The path of the array that has the objects, if it is inside an object.
+ * @throws {LineError} if the input is empty, an object is too long, or an array doesn't end.
  */
 export async function* readObjects(
   pieces: AsyncIterable<string>,
+  array?: string,
 ): AsyncGenerator<ObjectText[], void, undefined> {
   const splitter = new Splitter();
-  for await (const piece of pieces) {
-    yield splitter.add(piece.replace(/\r\n?/g, "\n"));
+  const text = withLineFeeds(pieces, splitter);
+  for await (const piece of array ? onlyArray(text, array) : text) {
+    yield splitter.add(piece);
   }
   yield splitter.end();
+}
+
+/**
+ * Ends each line with LF. For bytes that aren't text, it also says how far the splitter has got.
+ */
+async function* withLineFeeds(
+  pieces: AsyncIterable<string>,
+  splitter: Splitter,
+): AsyncGenerator<string, void, undefined> {
+  try {
+    for await (const piece of pieces) yield piece.replace(/\r\n?/g, "\n");
+  } catch (error) {
+    const { ordinal } = splitter.place;
+    if (error instanceof LineError && ordinal) {
+      error.message += ` (record ${ordinal}, or soon after it)`;
+    }
+    throw error;
+  }
+}
+
+/** Calls `run`, and makes its `CommandError` the mistake of an object. */
+export function atObject<T>(object: ObjectText, run: () => T): T {
+  try {
+    return run();
+  } catch (error) {
+    if (!(error instanceof CommandError)) throw error;
+    throw objectError(object, error.message);
+  }
+}
+
+/** The mistake of an object. If the object may be a wrapper, the message names its array. */
+export function objectError(object: ObjectText, cause: string): LineError {
+  return errorAt(
+    object,
+    cause + (object.mayBeWrapper ? arrayAdvice(object.text) : ""),
+  );
 }
 
 /**
@@ -50,6 +99,14 @@ export function fieldsOf(text: string): Map<string, string> {
   if (!text.startsWith("{")) {
     throw new CommandError(
       "not a JSON object. For a table, pass --csv --prefix P --key COLUMN",
+    );
+  }
+  if (
+    text.length > LIMITS.commandBytesMax &&
+    countParts(text) > LONG_TEXT_PARTS_MAX
+  ) {
+    throw new CommandError(
+      `the record is too large: ${text.length} characters, at most ${LIMITS.valueBytesMax} bytes`,
     );
   }
   try {
@@ -71,14 +128,22 @@ export function fieldsOf(text: string): Map<string, string> {
 
 /** The state of {@linkcode readObjects} between two pieces. */
 class Splitter {
+  /** Where the open object begins, or else the last object. */
+  place: Place = { line: 0 };
   #line = 1;
   /** The line in which the open array begins; 0 outside of an array. */
   #arrayLine = 0;
-  /** The line in which the open object begins; 0 between objects. */
-  #objectLine = 0;
+  #isEmpty = true;
+  /** The objects that have begun. */
+  #count = 0;
+  #isInObject = false;
   /** The part of the open object that was in earlier pieces. */
   #head = "";
+  /** The open brackets of both kinds in that object. */
   #depth = 0;
+  /** Its last character outside of strings that isn't a space, and the line of that character. */
+  #last = "";
+  #lastLine = 0;
   #isInString = false;
   #isEscaped = false;
 
@@ -87,62 +152,89 @@ class Splitter {
     let start = 0;
     for (let at = 0; at < piece.length; at++) {
       const character = piece[at]!;
-      if (this.#objectLine === 0 && !this.#skips(character)) {
-        this.#objectLine = this.#line;
+      if (this.#isInObject && this.#endsBefore(character)) {
+        objects.push(this.#close(piece.slice(start, at)));
+      }
+      if (!this.#isInObject && !this.#skips(character)) {
+        this.#open();
         start = at;
       }
-      if (character === "\n") {
-        const isCut = this.#objectLine > 0 &&
-          !this.#mayContinue(piece.slice(start, at));
-        if (isCut) objects.push(this.#close(piece.slice(start, at)));
-        this.#line++;
-      } else if (this.#objectLine > 0 && this.#isLast(character)) {
+      if (character === "\n") this.#line++;
+      else if (this.#isInObject && this.#isLast(character)) {
         objects.push(this.#close(piece.slice(start, at + 1)));
       }
     }
-    if (this.#objectLine > 0) this.#head += piece.slice(start);
-    checkLength(this.#head, this.#objectLine);
-    return objects;
+    if (this.#isInObject) this.#head += piece.slice(start);
+    if (this.#head.length <= LINE_CHARACTERS_MAX) return objects;
+    throw objectError(
+      this.#close(""),
+      `longer than ${LINE_CHARACTERS_MAX} characters`,
+    );
   }
 
   end(): ObjectText[] {
-    if (this.#objectLine > 0) return [this.#close("")];
+    if (this.#isEmpty) throw new LineError(1, EMPTY_INPUT);
+    if (this.#isInObject) return [this.#close("")];
     if (this.#arrayLine === 0) return [];
     throw new LineError(this.#arrayLine, "the array is truncated: it has no ]");
   }
 
   /** Takes a character between objects. False if the character begins an object. */
   #skips(character: string): boolean {
+    if (/\s/.test(character)) return true;
+    this.#isEmpty = false;
     const isInArray = this.#arrayLine > 0;
     if (character !== (isInArray ? "]" : "[")) {
-      return /\s/.test(character) || (isInArray && character === ",");
+      return isInArray && character === ",";
     }
     this.#arrayLine = isInArray ? 0 : this.#line;
     return true;
   }
 
+  #open(): void {
+    this.#count++;
+    const mayShareLine = this.#arrayLine > 0 || this.place.line === this.#line;
+    this.place = {
+      line: this.#line,
+      ordinal: mayShareLine ? this.#count : undefined,
+    };
+    this.#isInObject = true;
+  }
+
+  /** True if the open object is broken, and this character can't belong to it. */
+  #endsBefore(character: string): boolean {
+    if (character === "\n") return this.#isInString || this.#depth === 0;
+    if (
+      character !== "{" || this.#isInString || this.#lastLine === this.#line
+    ) return false;
+    const last = this.#last;
+    return last !== ":" && last !== "[" && (last !== "," || this.#depth === 1);
+  }
+
   /** Takes a character of the open object. True if the object ends with it. */
   #isLast(character: string): boolean {
     if (this.#isEscaped) this.#isEscaped = false;
-    else if (character === '"') this.#isInString = !this.#isInString;
-    else if (this.#isInString) this.#isEscaped = character === "\\";
-    else if (character === "{") this.#depth++;
-    else if (character === "}") return --this.#depth <= 0;
+    else if (this.#isInString) {
+      this.#isInString = character !== '"';
+      this.#isEscaped = character === "\\";
+    } else if (character > " ") {
+      this.#last = character;
+      this.#lastLine = this.#line;
+      if (character === '"') this.#isInString = true;
+      else if (character === "{" || character === "[") this.#depth++;
+      else if (character === "}" || character === "]") {
+        return --this.#depth <= 0;
+      }
+    }
     return false;
   }
 
-  /** At the end of a line, after the text `tail`: whether the open object can have more lines. */
-  #mayContinue(tail: string): boolean {
-    if (this.#isInString || this.#depth === 0) return false;
-    return this.#arrayLine > 0 || this.#line > this.#objectLine ||
-      (this.#head + tail).trimEnd() === "{";
-  }
-
   #close(tail: string): ObjectText {
-    const object = { line: this.#objectLine, text: this.#head + tail };
+    const mayBeWrapper = this.#count === 1 && this.#arrayLine === 0;
+    const object = { ...this.place, text: this.#head + tail, mayBeWrapper };
     this.#head = "";
-    this.#objectLine = this.#depth = 0;
-    this.#isInString = this.#isEscaped = false;
+    this.#depth = 0;
+    this.#isInObject = this.#isInString = this.#isEscaped = false;
     return object;
   }
 }

@@ -9,12 +9,14 @@ import { DatabaseSync, type StatementSync } from "node:sqlite";
 import { counted } from "../../base/encoding/text.ts";
 import { shownKey } from "../denokv_text.ts";
 import { LineError } from "../text_input.ts";
-import type { ImportedRecord } from "./format.ts";
+import { errorAt, type ImportedRecord, NUMBERING_ADVICE } from "./format.ts";
 import type { TotalQuota } from "./quota.ts";
 
+/** The first two records of a key. */
 const REPEATED_KEY = `
-  SELECT key, min(line) AS first, max(line) AS last FROM keys
-  GROUP BY key HAVING count(*) > 1 LIMIT 1`;
+  SELECT key, line, ordinal FROM keys
+  WHERE key = (SELECT key FROM keys GROUP BY key HAVING count(*) > 1 LIMIT 1)
+  ORDER BY rowid LIMIT 2`;
 /** Only the last line of a key counts. Beside `max`, SQLite takes `bytes` from the same row. */
 const FIRST_BEYOND_QUOTA = `
   SELECT line, keys FROM (
@@ -30,27 +32,28 @@ export class SeenKeys implements Disposable {
   constructor() {
     this.#database.exec(`
       PRAGMA temp_store = FILE;
-      CREATE TEMP TABLE keys (key BLOB, line INTEGER, bytes INTEGER);
+      CREATE TEMP TABLE keys (key BLOB, line INTEGER, ordinal INTEGER, bytes INTEGER);
       BEGIN`);
-    this.#insert = this.#database.prepare("INSERT INTO keys VALUES (?, ?, ?)");
+    this.#insert = this.#database.prepare(
+      "INSERT INTO keys VALUES (?, ?, ?, ?)",
+    );
   }
 
-  add({ key, value, line }: ImportedRecord): void {
-    this.#insert.run(key, line, value.length);
+  add({ key, value, line, ordinal = 0 }: ImportedRecord): void {
+    this.#insert.run(key, line, ordinal, value.length);
   }
 
   /** @throws {LineError} if two records have the same key. */
   checkDistinct(): void {
-    const repeated = this.#database.prepare(REPEATED_KEY).get() as
-      | { key: Uint8Array; first: number; last: number }
-      | undefined;
-    if (repeated === undefined) return;
-    const { key, first, last } = repeated;
-    throw new LineError(
-      last,
-      `a record in line ${first} has the same key, ${
-        shownKey(key)
-      }. --key must name a field whose values differ`,
+    const [first, second] = this.#database.prepare(REPEATED_KEY)
+      .all() as unknown as Omit<ImportedRecord, "value">[];
+    if (first === undefined || second === undefined) return;
+    const other = first.ordinal ? `record ${first.ordinal}` : "a record";
+    throw errorAt(
+      second,
+      `${other} in line ${first.line} has the same key, ${
+        shownKey(first.key)
+      }. --key must name a field whose values differ. ${NUMBERING_ADVICE}`,
     );
   }
 

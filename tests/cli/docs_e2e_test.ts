@@ -51,7 +51,8 @@ terminalTest("cli: the commands in docs/import.md move the data", async () => {
   // These files imitate a spreadsheet and the output of psql.
   const guests = "id,zip,age,visits,born\n8,0150,31,2,1995-12-25\n";
   Deno.writeTextFileSync(cluster.path("guests.csv"), guests);
-  Deno.writeTextFileSync(cluster.path("users.jsonl"), '{"id":7}\n');
+  const users = '{"id":7,"created_at":"2026-12-25T11:15:00.5+01:00"}\n';
+  Deno.writeTextFileSync(cluster.path("users.jsonl"), users);
   const page = Deno.readTextFileSync(`${ROOT}docs/import.md`);
   const lines = blocksOf(page, "sh").join("").trimEnd().split("\n")
     .filter((line) => !line.startsWith("psql "));
@@ -64,7 +65,10 @@ terminalTest("cli: the commands in docs/import.md move the data", async () => {
     timeoutMs: 30_000,
   });
   assertEquals((await copy.get("greeting"))?.text(), "hello");
-  assertEquals((await kv.get("user/7"))?.json(), { id: 7 });
+  assertEquals(await kv.collection("user/").get("7"), {
+    id: 7,
+    created_at: new Date("2026-12-25T10:15:00.5Z"),
+  });
   assertEquals(JSON.parse((await kv.get("guest/8"))!.text()), {
     id: "8",
     zip: "0150",

@@ -358,12 +358,36 @@ async function tables(dkv: CommandLine, cluster: TestCluster) {
     visits: 9007199254740993n,
     at: new Date("2026-12-25"),
   });
+  await dkv.exits(
+    `import ${json} --prefix t --key id`,
+    2,
+    /must end in \/ or :/,
+  );
+  await dkv.exits(
+    `import ${json} --prefix t/`,
+    4,
+    /has keys, which numbered records could replace/,
+  );
+  const page = fileOf(cluster, [
+    '{"rows":[{"n":1,"at":"2026-12-25 01:00"},{"n":1}]}',
+  ]);
+  const numbered = `import ${page} --prefix n/ --array rows`;
+  await dkv.exits(
+    `${numbered} --key n`,
+    4,
+    /:1: record 1 in line 1 has the same key.*\(record 2\)/,
+  );
+  await dkv.prints(`${numbered} --date at --zone Europe/Oslo`, /^2 records /);
+  assertEquals(await kv.collection("n/").get("1"), {
+    n: 1,
+    at: new Date("2026-12-25"),
+  });
   for (
     const flags of [
-      "--prefix t/",
       "--key id",
-      "--csv --prefix t/",
-      "--prefix t/ --key id --number at",
+      "--csv",
+      "--number at",
+      "--prefix t/ --key id --null NA",
       "--prefix t/ --key id --old-prefix a/",
     ]
   ) await dkv.exits(`import ${json} ${flags}`, 2, /requires|combined/);

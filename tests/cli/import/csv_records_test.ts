@@ -1,15 +1,19 @@
 /** The rows of a CSV file become records, however a spreadsheet has saved them. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertLess } from "@std/assert";
+import * as fc from "fast-check";
+import { MIB } from "../../../base/limits.ts";
+import { BUILT_IN_ZONES } from "../../../base/time/built_in_zones.ts";
+import "../../harness/seed.ts";
 import {
   type CsvOptions,
   csvRecords,
 } from "../../../cli/import/csv_records.ts";
-import { assertRefused, recordsOf } from "./reading.ts";
+import { readText } from "../../../cli/text_input.ts";
+import { assertRefused, chunksOf, recordsOf } from "./reading.ts";
 
 function csv(options: Partial<CsvOptions> = {}) {
-  const types = { number: [], boolean: [], date: [], decimal: undefined };
-  return csvRecords({ prefix: "u/", key: "id", ...types, ...options });
+  return csvRecords({ prefix: "u/", key: "id", ...options });
 }
 
 /** The JSON of the cells of a column `v`. */
@@ -32,7 +36,7 @@ Deno.test("csv_records: every dialect gives the same texts", async () => {
       const lines = ["", empty, header, ann, "", empty, " ", bob, ""];
       assertEquals(await recordsOf(csv(), `\ufeff${lines.join(end)}`), [
         '4 u/ann {"zip":"0150","id":"ann","name":"Berg, \\"Å\\"; A."}',
-        '8 u/bob {"zip":"","id":"bob","name":" Bob "}',
+        '8 u/bob {"zip":null,"id":"bob","name":" Bob "}',
       ]);
     }
   }
@@ -108,7 +112,7 @@ Deno.test("csv_records: a cell that could be read in two ways is refused", async
   ]]);
   await assertRefused(csv({ date: ["v"] }), [
     ["id,v\n1,04/03/2031", /^2: v is not a day/],
-    ["id,v\n1,2031-03-04 10:15", /^2: v is not a day.*with its zone/],
+    ["id,v\n1,2031-03-04 10:15", /^2: v is not a day.*with its zone.*--zone/],
     ["id,v\n1,2031-11-31", /^2: v is a time that doesn't exist/],
   ]);
   await assertRefused(csv({ date: ["v"], number: ["v"] }), [
@@ -119,13 +123,142 @@ Deno.test("csv_records: a cell that could be read in two ways is refused", async
 Deno.test("csv_records: a table of another shape is refused", () =>
   assertRefused(csv(), [
     ["\nGuests 2026\n\nid,v\n1,a", /^2: the header has no column id.*title/],
-    ["", /^1: the header has no column id/],
+    [" \n", /^1: the input is empty/],
     ["id,v,v\n", /^1: the header has the column v twice/],
     ["id,\n1,a", /^2: the header has no name for column 2/],
     ["id,v\n1,a\nid,v\n2,b", /^3: the row repeats the header/],
-    ["id,v\n1,a\n\n(1 row)", /^4: the row has 1 cell, but the header has 2$/],
+    [
+      "id,v\n1,a\n\n(1 row)",
+      /^4: the row has 1 cell, but the header has 2\..*--last-line/,
+    ],
+    [
+      "id,v\n1,2\nTotal,2\n",
+      /^3: the last row seems to have totals.*--last-line 2/,
+    ],
     ["id,v\n,a", /^2: id is empty/],
     ["id,v\n1 ,a", /^2: id begins or ends with a space/],
-    ['id,v\n\n1,5" disk', /^3: a double quote is misplaced/],
+    ['id,v\n\n1,"5" disk"', /^3: a double quote is misplaced.*--unquoted/],
+    ['id,v\n1,"a\n2,"b"', /^2: a double quote is misplaced/],
+    ['v,id\r\n\r\n"a""" b,1', /^3: a double quote is misplaced/],
+    ['id,v\n1, "a"', /^2: a double quote is misplaced/],
+    [`id,v\n1${",".repeat(70_000)}`, /^2: the row has more than 65536 cells/],
+    ["id,a.b,a\n", /^1: the names "a.b" and "a" collide/],
+    ["id,No.,No\n", /^1: the names "No." and "No" collide/],
     ['id,v\n1,"a\n2,b\n', /^2: a cell begins with a double quote/],
   ]));
+
+Deno.test("csv_records: a table arrives as psql has written it", async () => {
+  const cell = fc.option(fc.string({ unit: fc.constantFrom(...'",;\r\n aü') }));
+  const written = (cell: string | null) =>
+    cell === null
+      ? ""
+      : /^$|^ |[",\r\n]/.test(cell)
+      ? `"${cell.replaceAll('"', '""')}"`
+      : cell;
+  await fc.assert(fc.property(fc.array(fc.tuple(cell, cell)), async (rows) => {
+    const lines = rows.map(([a, b], at) => `${written(a)},${at},${written(b)}`);
+    const records = await recordsOf(csv(), ["a,id,b", ...lines].join("\r\n"), {
+      sizes: [7],
+    });
+    assertEquals(
+      records.map((record) => JSON.parse(record.replace(/^\S+ \S+/, ""))),
+      rows.map(([a, b], at) => ({ a, id: `${at}`, b })),
+    );
+  }));
+});
+
+Deno.test("csv_records: tables arrive as people publish them", async () => {
+  const numbered = { key: undefined };
+  const tables: [Partial<CsvOptions>, string, string][] = [
+    [{}, ",id\nFiat,a", '2 u/a {"_row":"Fiat","id":"a"}'],
+    [{ key: "_row" }, '"","v"\n"1",NA', '2 u/1 {"_row":"1","v":"NA"}'],
+    [{}, ",id\n,a", '2 u/a {"id":"a"}'],
+    [
+      { null: ["NA"] },
+      'id,NA,v\na,NA,"NA"',
+      '2 u/a {"id":"a","NA":null,"v":"NA"}',
+    ],
+    [{}, 'id\tv\na\t27" wide', '2 u/a {"id":"a","v":"27\\" wide"}'],
+    [
+      { unquoted: true },
+      'id\tv\na\t"Al" B',
+      '2 u/a {"id":"a","v":"\\"Al\\" B"}',
+    ],
+    [
+      { "header-line": 3 },
+      "Guests\r\n\r\nid|v\r\na|b",
+      '4 u/a {"id":"a","v":"b"}',
+    ],
+    [
+      { number: ["p.net"] },
+      "p.net,id,p.tax,No.\n1,a,2,3",
+      '2 u/a {"p":{"net":1,"tax":"2"},"id":"a","No":"3"}',
+    ],
+    [numbered, 'a;"b,c"\n1,5;2', '2 u/1 {"a":"1,5","b,c":"2"}'],
+    [
+      { "last-line": 2 },
+      'id\nTotal\nSource: x,y\n"a" b',
+      '2 u/Total {"id":"Total"}',
+    ],
+    [numbered, "email\na@b", '2 u/1 {"email":"a@b"}'],
+    [
+      { ...numbered, delimiter: "semicolon" },
+      "a;b,c\n1;2",
+      '2 u/1 {"a":"1","b,c":"2"}',
+    ],
+  ];
+  for (const [options, text, record] of tables) {
+    assertEquals(await recordsOf(csv(options), text), [record]);
+  }
+});
+
+Deno.test("csv_records: without a key, rows keep their numbers when others are skipped, and no delimiter is guessed", async () => {
+  const numbered = csv({ key: undefined });
+  assertEquals(await recordsOf(numbered, "a,b\n1,2\n\n1,2", { skipped: 2 }), [
+    '4 u/2 {"a":"1","b":"2"}',
+  ]);
+  await assertRefused(numbered, [
+    ["a;b,c\n1;2,3", /^1: the header doesn't show what separates.*--delimiter/],
+    ["a b\n1 2", /^1: the header doesn't show what separates/],
+    ["Guests\na;b\n1;2", /^2: the row has 2 cells.*--header-line/],
+    [
+      "Guests,\na,b\n1,2",
+      /^2: the header has no name for column 2.*--header-line/,
+    ],
+  ]);
+});
+
+Deno.test("csv_records: days and times without a zone are in the named zone", async () => {
+  const inZone = (name: string) => ({
+    date: ["v"],
+    zone: BUILT_IN_ZONES.find(name)!,
+  });
+  const times = [
+    ["Europe/Berlin", "2026-07-01 10:15", "2026-07-01T08:15Z"],
+    ["Europe/Berlin", "2026-12-25T10:15:30.5", "2026-12-25T09:15:30.500Z"],
+    ["Europe/Berlin", "2026-12-25", "2026-12-24T23:00Z"],
+    ["Europe/Berlin", "2026-12-25 10:15:00 UTC", "2026-12-25T10:15Z"],
+    ["America/Sao_Paulo", "2018-11-04", "2018-11-04T03:00Z"],
+  ] as const;
+  for (const [zone, cell, time] of times) {
+    const [json] = await converted(inZone(zone), [cell]);
+    assertEquals(Date.parse(JSON.parse(json!).$date), Date.parse(time), cell);
+  }
+  await assertRefused(csv(inZone("Europe/Berlin")), [
+    [
+      "id,v\n1,2026-03-29 02:30",
+      /^2: v is a time that the clocks of --zone skip/,
+    ],
+    [
+      "id,v\n1,2026-10-25 02:30",
+      /^2: v is a time that the clocks of --zone show twice/,
+    ],
+  ]);
+});
+
+Deno.test("csv_records: a long header doesn't make all records of a piece at once", async () => {
+  const text = `id,${"n".repeat(100_000)}\n${"1,\n".repeat(100)}`;
+  for await (const { length } of csv()(readText(chunksOf(text, MIB)), 0)) {
+    assertLess(length * 100_000, 2 * MIB);
+  }
+});

@@ -2,17 +2,32 @@
 
 import { assertEquals } from "@std/assert";
 import * as fc from "fast-check";
-import { jsonRecords } from "../../../cli/import/json_records.ts";
+import {
+  type JsonOptions,
+  jsonRecords,
+} from "../../../cli/import/json_records.ts";
 import "../../harness/seed.ts";
 import { assertRefused, recordsOf } from "./reading.ts";
 
-const USERS = jsonRecords({ prefix: "user/", key: "id" });
+function json(options: Partial<JsonOptions> = {}) {
+  return jsonRecords({ prefix: "user/", key: "id", ...options });
+}
+
+const USERS = json();
 
 Deno.test("json_records: lines, arrays and indented objects give the same records", async () => {
   const texts = fc.string({ unit: fc.constantFrom(...'{}[]",\\\n\r ü') });
   const values = fc.array(
-    fc.oneof(fc.jsonValue({ depthSize: "large" }), texts),
-    { maxLength: 4 },
+    fc.oneof(
+      fc.jsonValue({
+        depthSize: "large",
+        stringUnit: fc.constantFrom(...'{}[]":,\\a'),
+      }),
+      texts,
+    )
+      // An empty name would be replaced.
+      .filter((value) => !JSON.stringify(value).includes('"":')),
+    { minLength: 1, maxLength: 4 },
   );
   await fc.assert(fc.property(values, async (values) => {
     const rows = values.map((value, id) => ({ id, value }));
@@ -20,6 +35,8 @@ Deno.test("json_records: lines, arrays and indented objects give the same record
       const text of [
         rows.map((row) => JSON.stringify(row)).join("\n"),
         rows.map((row) => JSON.stringify(row, null, 2)).join("\n"),
+        rows.map((row) => JSON.stringify(row, null, 1).replace("{\n", "{"))
+          .join("\n"),
         JSON.stringify(rows),
         `\ufeff${JSON.stringify(rows, null, "\t")}`.replaceAll("\n", "\r\n"),
       ]
@@ -30,7 +47,22 @@ Deno.test("json_records: lines, arrays and indented objects give the same record
         JSON.parse(JSON.stringify(rows)),
       );
     }
+    const page = { next: ["]"], data: { items: rows }, items: [{ id: "no" }] };
+    for (const indent of [0, 1]) {
+      const text = JSON.stringify(page, null, indent).replace("{\n", "{");
+      const records = await recordsOf(json({ array: "data.items" }), text, {
+        sizes: [5],
+      });
+      assertEquals(
+        records.map((record) => JSON.parse(record.replace(/^\S+ \S+/, ""))),
+        JSON.parse(JSON.stringify(rows)),
+      );
+    }
   }));
+});
+
+Deno.test("json_records: an empty array is a table without records", async () => {
+  assertEquals(await recordsOf(USERS, "[]\n"), []);
 });
 
 Deno.test("json_records: a record keeps its digits and its Extended JSON", async () => {
@@ -76,6 +108,74 @@ Deno.test("json_records: an error names the line and the cause", () =>
     ['{"id":1\n{"id":2}', /^1: not JSON/],
     ['[{"id":1},\n{"id":"2},\n{"id":3}]', /^2: not JSON/],
     ['\n[{"id":1},\n{"id":2}', /^2: the array is truncated/],
+    ["\n", /^1: the input is empty/],
+    ['[{"id":1},{"id":2,},{"id":3}]', /^1: not JSON.* \(record 2\)$/],
+    ['{"id":1}{"Id":2}', /^1: has no field id.* \(record 2\)$/],
+    ['{"id":1,"a":1,"a.b":2}', /^1: the names "a" and "a.b" collide/],
+    [
+      `{"id":1,"a":${"[".repeat(200)}{".":1}${"]".repeat(200)}}`,
+      /^1: a field is more than 100/,
+    ],
+    [
+      '{"n":[1],"a":{"the rows":[\n{"id":1},\n{"id":2}]}}',
+      /^1: has no field id.*--array 'a.the rows'$/,
+    ],
     ["[1,2]", /^1: not a JSON object/],
     ["id,name\n1,Ann", /^1: not a JSON object.*--csv/],
+  ]));
+
+Deno.test("json_records: a path reaches every stored field", async () => {
+  const text =
+    '{"id":1,"p.net":1.50,"l":[{"a\\u002eb":"c.d"}],"p.tax":{ "x": 1 },"":2}';
+  assertEquals(await recordsOf(USERS, text), [
+    '1 user/1 {"id":1,"p":{"net":1.50,"tax":{ "x": 1 }},"l":[{"a":{"b":"c.d"}}],"_":2}',
+  ]);
+});
+
+Deno.test("json_records: an option gives a field its type", async () => {
+  const typed = json({ number: ["n,o.n"], boolean: ["b"], date: ["at"] });
+  const date = '{"$date":"2026-12-25T00:00:00Z"}';
+  const [record] = await recordsOf(
+    typed,
+    `{"id":1,"n":"19.90","o":[{"n":"1"},{"n":2.0},{}],"b":["t",0,true,null],"at":["2026-12-25T01:00:00+01:00",${date}]}`,
+  );
+  const { at, ...others } = JSON.parse(record!.replace(/^\S+ \S+/, ""));
+  assertEquals(others, {
+    id: 1,
+    n: 19.9,
+    o: [{ n: 1 }, { n: 2 }, {}],
+    b: [true, false, true, null],
+  });
+  assertEquals(Date.parse(at[0].$date), Date.parse(at[1].$date));
+  await assertRefused(json({ date: ["at"] }), [
+    ['{"id":1,"at":1798156800}', /^1: at is not a day/],
+    [
+      '{"id":1,"At":"2026-12-25"}',
+      /^1: no record has a value for at, which --date names/,
+    ],
+  ]);
+});
+
+Deno.test("json_records: without a key, records are numbered, unless the file may be something else", async () => {
+  const numbered = json({ key: undefined });
+  assertEquals(await recordsOf(numbered, '{"a":1}\n{"a":1}', { skipped: 1 }), [
+    '2 user/2 {"a":1}',
+  ]);
+  await assertRefused(numbered, [
+    ['{"data":[{"a":1}]}', /^1: the file has only one object.*--array data$/],
+    [
+      '{"key":"a","value":"b"}\n{}',
+      /^1: this is the line of an export.*--old-prefix/,
+    ],
+  ]);
+});
+
+Deno.test("json_records: each object must have the named array, and must end", () =>
+  assertRefused(json({ array: "data" }), [
+    ['{"data":[]}\n{"error":"busy"}', /^2: has no array data/],
+    ['{"data":[{"id":1}],\n"next', /^2: the JSON is truncated/],
+    [
+      '{"n":1,\n"data":[\n{"id":1},\n{}]}',
+      /^4: has no field id.* \(record 2\)$/,
+    ],
   ]));

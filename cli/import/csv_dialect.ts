@@ -1,0 +1,121 @@
+/**
+ * How a CSV file is written. Its header, the first row that isn't empty, shows that. The delimiter
+ * is the one with which the header has the column of the key. Without a key, it is the only one
+ * that divides the header. If the header has spaces around its names, the spaces around all cells
+ * are padding.
+ *
+ * @module
+ */
+
+import { CsvError, type Options, parse } from "csv-parse/sync";
+import { countLineEnds, shortened } from "../../base/encoding/text.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { LineError } from "../text_input.ts";
+import { DELIMITERS } from "./flags.ts";
+import { EMPTY_INPUT } from "./format.ts";
+
+/** What the user has said about the form of a file. */
+export interface CsvForm {
+  readonly key?: string | undefined;
+  readonly delimiter?: keyof typeof DELIMITERS | undefined;
+  readonly "header-line"?: number | undefined;
+  readonly unquoted?: boolean;
+}
+
+/** The options of csv-parse for one file. */
+export interface Dialect extends Options {
+  /** Several only for a table with one column, so that none of them passes for text. */
+  readonly delimiter: string[];
+  readonly from_line: number;
+}
+
+/** The field for a first column without a name, in which pandas and R write the names of rows. */
+export const ROW_NAME = "_row";
+export const TITLE_ADVICE =
+  "If a title is above the header, pass --header-line N";
+
+const OPTIONS = {
+  record_delimiter: ["\r\n", "\n", "\r"],
+  // Spreadsheets save empty rows of any width. The caller checks the width of the other rows.
+  relax_column_count: true,
+  // A quote inside a cell is text, as in `27" wide`.
+  relax_quotes: true,
+  max_record_size: LIMITS.commandBytesMax,
+} satisfies Options;
+/** A name in which no other delimiter can hide. */
+const PLAIN_NAME = /^[\p{L}\p{N}_.-]+$/u;
+
+/** The names of the columns, from the cells of the header. An empty name stands for none. */
+export function namesOf(cells: readonly (string | null)[]): string[] {
+  return cells.map((cell, at) =>
+    cell || (at === 0 && !cells.includes(ROW_NAME) ? ROW_NAME : "")
+  );
+}
+
+/**
+ * @param head The beginning of the file.
+ * @throws {LineError} if the header doesn't show the delimiter, or lacks the column of the key.
+ */
+export function dialectOf(head: string, form: CsvForm): Dialect {
+  if (head.trim() === "") throw new LineError(1, EMPTY_INPUT);
+  const { key, delimiter: given, "header-line": from_line = 1 } = form;
+  const base = { ...OPTIONS, from_line, quote: form.unquoted ? null : '"' };
+  const header = (options: Options) =>
+    headerOf(head, { ...base, trim: true, ...options });
+  const all = given ? [DELIMITERS[given]] : Object.values(DELIMITERS);
+  const delimiter = key === undefined
+    ? dividing(all, header)
+    : all.filter((delimiter) => header({ delimiter }).includes(key)).slice(
+      0,
+      1,
+    );
+  if (delimiter.length === 0) throw headerError(head, { key, from_line });
+  const trim = header({ delimiter }).join() !==
+    header({ delimiter, trim: false }).join();
+  return { ...base, delimiter, trim };
+}
+
+/** The delimiters of a file without a key; none if the header leaves a doubt. */
+function dividing(
+  all: string[],
+  header: (options: Options) => readonly string[],
+): string[] {
+  // Without strict quotes, a delimiter within the quotes of a name would count, too.
+  for (const relax_quotes of [false, true]) {
+    const found = all.filter((delimiter) =>
+      header({ delimiter, relax_quotes }).length > 1
+    );
+    if (found.length > 0) return found.length === 1 ? found : [];
+  }
+  const [name] = header({ delimiter: all });
+  return name && (all.length === 1 || PLAIN_NAME.test(name)) ? all : [];
+}
+
+/** The names in the first row that isn't empty; none if that row isn't CSV with these options. */
+function headerOf(head: string, options: Options): readonly string[] {
+  const first = { skip_records_with_empty_values: true, to: 1 };
+  try {
+    return namesOf(parse(head, { ...options, ...first })[0] ?? []);
+  } catch (error) {
+    if (error instanceof CsvError) return [];
+    throw error;
+  }
+}
+
+function headerError(
+  head: string,
+  { key, from_line }: { key: string | undefined; from_line: number },
+): LineError {
+  const rest = head.split(/\r\n?|\n/).slice(from_line - 1).join("\n");
+  const [, above = "", header = ""] = rest.match(/^([\s,;]*)(.*)/) ?? [];
+  const shown = JSON.stringify(shortened(header, 100));
+  const cause = key === undefined
+    ? `the header doesn't show what separates the cells: ${shown}. Pass --delimiter with ${
+      Object.keys(DELIMITERS).join(", ")
+    }`
+    : `the header has no column ${key}, which --key names: ${shown}. The first row must name the columns, with commas, semicolons, tabs or | between them`;
+  return new LineError(
+    from_line + countLineEnds(above),
+    `${cause}. ${TITLE_ADVICE}`,
+  );
+}

@@ -1,0 +1,116 @@
+/**
+ * JSON whose records are an array inside an object, as web APIs answer: `{"data": […], "next": 2}`.
+ *
+ * @module
+ */
+
+import { shortened } from "../../base/encoding/text.ts";
+import { KIB } from "../../base/limits.ts";
+import { quoteForShell } from "../launch/exec.ts";
+import { LineError } from "../text_input.ts";
+
+/** Longer names and deeper objects aren't kept, so that no file exhausts the memory. */
+const NAME_CHARACTERS_MAX = KIB;
+const NAMES_MAX = 100;
+
+/** Follows JSON, one character at a time, and knows the path of the outermost open array. */
+class Outline {
+  /** The number of open objects around that array. */
+  depth = 0;
+  /** For each of these objects, the name of its current field, as it is written. */
+  readonly #names: string[] = [];
+  #arrays = 0;
+  #path = "";
+  /** The last string outside of arrays, without its quotes. */
+  #string = "";
+  #isInString = false;
+  #isEscaped = false;
+
+  get isOpen(): boolean {
+    return this.depth > 0 || this.#arrays > 0;
+  }
+
+  /** Returns the path of the array to which the character belongs, with its brackets; or null. */
+  take(character: string): string | null {
+    if (this.#isInString) this.#takeInString(character);
+    else if (character === '"') {
+      this.#isInString = true;
+      this.#string = "";
+    } else if (character === "[") {
+      if (this.#arrays++ === 0) this.#path = this.#currentPath();
+    } else if (this.#arrays > 0) {
+      if (character === "]") this.#arrays--;
+      return this.#path;
+    } else if (character === "{") this.depth++;
+    else if (character === "}" && this.depth > 0) this.depth--;
+    else if (character === ":" && this.depth > 0 && this.depth <= NAMES_MAX) {
+      this.#names[this.depth - 1] = this.#string;
+    }
+    return this.#arrays > 0 ? this.#path : null;
+  }
+
+  #takeInString(character: string): void {
+    this.#isInString = this.#isEscaped || character !== '"';
+    this.#isEscaped = !this.#isEscaped && character === "\\";
+    const isKept = this.#isInString && this.#arrays === 0 &&
+      this.#string.length < NAME_CHARACTERS_MAX;
+    if (isKept) this.#string += character;
+  }
+
+  #currentPath(): string {
+    return this.#names.slice(0, this.depth).join(".");
+  }
+}
+
+/**
+ * A sentence to append to a message, which names the longest array of objects in an object; empty
+ * if there is none. The text may be only the beginning of the object.
+ */
+export function arrayAdvice(text: string): string {
+  const outline = new Outline();
+  let longest = { path: "", length: 0 };
+  let start = 0;
+  let hasObjects = false;
+  for (let at = 0; at < text.length; at++) {
+    const path = outline.take(text[at]!);
+    if (path === null) [start, hasObjects] = [at, false];
+    else if (
+      (hasObjects ||= text[at] === "{") && at - start > longest.length
+    ) longest = { path, length: at - start };
+  }
+  if (longest.path === "") return "";
+  const path = quoteForShell(shortened(longest.path, 200));
+  return `. If the records are in its array ${path}, pass --array ${path}`;
+}
+
+/**
+ * Keeps only the array at a path of each object, and all ends of lines, so that the lines keep
+ * their numbers.
+ *
+ * @throws {LineError} if an object lacks the array, or doesn't end.
+ */
+export async function* onlyArray(
+  pieces: AsyncIterable<string>,
+  path: string,
+): AsyncGenerator<string, void, undefined> {
+  const outline = new Outline();
+  let line = 1;
+  let hasArray = false;
+  for await (const piece of pieces) {
+    let kept = "";
+    for (const character of piece) {
+      const wasOpen = outline.isOpen;
+      const isInArray = outline.take(character) === path;
+      hasArray ||= isInArray;
+      if (isInArray || character === "\n") kept += character;
+      if (character === "\n") line++;
+      if (!wasOpen || outline.isOpen) continue;
+      if (!hasArray) {
+        throw new LineError(line, `has no array ${path}, which --array names`);
+      }
+      hasArray = false;
+    }
+    yield kept;
+  }
+  if (outline.isOpen) throw new LineError(line, "the JSON is truncated");
+}
