@@ -9,6 +9,7 @@ import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
 import { PackedProject } from "../harness/packed.ts";
 import { assertOnlyClient, npmCi } from "./partial_installs.ts";
 
+const page = "docs/runtimes.md";
 const MANAGERS = "pnpm@12.31.0 bun@1.3.0";
 /** Uses the node, the command and a subpath, through the only name that every manager offers. */
 const PROGRAM = `
@@ -36,6 +37,19 @@ function serve(folder: string): Deno.HttpServer<Deno.NetAddr> {
   );
 }
 
+/** The page's command that builds the branch, and a function that pushes it after a script. */
+function publisherOf(project: PackedProject, url: string) {
+  const pattern = /.*pack --unpacked\n.*push_built.*/;
+  const [build = "", push] = installCommandOf(project, { page, pattern, url })
+    .split("\n");
+  const publish = (script: string) =>
+    runIn(
+      `${project.path}/${CHECKOUT}`,
+      `${script}\n${push}\ngit -C ../repository.git update-server-info`,
+    );
+  return { build, publish };
+}
+
 needs(
   [...CLUSTER_NEEDS, "node", "npm"],
   "built branch: npm, pnpm and Bun install it without a build, and npm updates it",
@@ -44,22 +58,12 @@ needs(
     const project = PackedProject.empty(dir);
     await createCheckout(project.path);
     const file = pathToFileURL(`${dir.path}/repository.git`).href;
-    const page = "docs/runtimes.md";
-    const [build, push] = installCommandOf(project, {
-      page,
-      pattern: /.*pack --unpacked\n.*push_built.*/,
-      url: file,
-    }).split("\n");
-    const publish = (script: string) =>
-      runIn(
-        `${project.path}/${CHECKOUT}`,
-        `${script}\n${push}\ngit -C ../repository.git update-server-info`,
-      );
+    const { build, publish } = publisherOf(project, file);
     await runIn(
       dir.path,
       `git init -q --bare -b built repository.git; npm install --prefix tools ${MANAGERS}`,
     );
-    await publish(build!);
+    await publish(build);
     await using server = serve(dir.path);
     const http = `http://127.0.0.1:${server.addr.port}/repository.git`;
     const run = (line: string) =>

@@ -410,6 +410,17 @@ async function checkCommandLine(project: PackedProject): Promise<void> {
   );
 }
 
+async function checkBun(project: PackedProject): Promise<void> {
+  const bun = ["npx", "--no-install", "bun"] as const;
+  await project.run(...bun, "program.mjs", project.endpoints);
+  await startOwnNode(project, bun);
+  project.write("wrong_tls.mjs", WRONG_TLS);
+  assertStringIncludes(
+    await project.run(...bun, "wrong_tls.mjs", project.endpoints),
+    "the node doesn't use TLS",
+  );
+}
+
 /** Installs both packages and the tools of the test, and checks the packages' manifests. */
 async function installAndLint(project: PackedProject): Promise<void> {
   const packages = Array.from(
@@ -492,25 +503,7 @@ needs(
     await t.step({
       name: success ? "Bun" : "(ignored: Bun can't be installed)",
       ignore: !success,
-      fn: async () => {
-        await project.run(
-          ...["npx", "--no-install", "bun"] as const,
-          "program.mjs",
-          endpoints,
-        );
-        await startOwnNode(project, ["npx", "--no-install", "bun"]);
-        project.write("wrong_tls.mjs", WRONG_TLS);
-        assertStringIncludes(
-          await project.run(
-            "npx",
-            "--no-install",
-            "bun",
-            "wrong_tls.mjs",
-            endpoints,
-          ),
-          "the node doesn't use TLS",
-        );
-      },
+      fn: () => checkBun(project),
     });
   },
 );
