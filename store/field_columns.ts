@@ -15,6 +15,7 @@
 import { NO_BYTES } from "../base/encoding/protobuf.ts";
 import { FieldPicker } from "../proto/formats/field_picker.ts";
 import { mayBeRecord } from "../proto/formats/record_fields.ts";
+import { dateMsOf, PickedDate } from "../proto/formats/sortable_value.ts";
 
 /** A code is one byte, so columns have at most this many rows. */
 export const ROWS_MAX = 256;
@@ -32,6 +33,13 @@ const SLOTS = 4 * ROWS_MAX;
 const NATIVE_BYTES_MIN = 64;
 /** Finds no field, but builds values. */
 const NO_PICKER = new FieldPicker([]);
+/**
+ * The text of a date is a zero byte, with which no JSON begins, and the date's Unix time. Parsing
+ * a date takes longer than all the rest of a scan.
+ */
+const DATE = { bytes: new Uint8Array(9), textBytesMax: 64 };
+const DATE_VIEW = new DataView(DATE.bytes.buffer);
+const OPEN_OBJECT = 0x7b, DOLLAR = 0x24, LETTER_D = 0x64;
 
 interface Column {
   readonly codes: Uint8Array;
@@ -105,7 +113,12 @@ export class FieldWriter {
     let bytes = 0;
     for (let at = 0; at < this.#names.length; at++) {
       const start = spans[2 * at]!, end = spans[2 * at + 1]!;
-      columns[at]!.set(row, value, start, end);
+      const ms = dateMsAt(value, { start, end });
+      if (Number.isNaN(ms)) columns[at]!.set(row, value, start, end);
+      else {
+        DATE_VIEW.setFloat64(1, ms);
+        columns[at]!.set(row, DATE.bytes, 0, DATE.bytes.length);
+      }
       bytes += end - start;
     }
     return bytes;
@@ -217,12 +230,29 @@ export class FieldReader {
       let value = values[code];
       if (value === undefined) {
         const start = starts[code]!, end = starts[code + 1]! - 1;
-        if (end > start) {
-          value = values[code] = NO_PICKER.build(texts, { start, end });
-        }
+        if (end > start) value = values[code] = valueAt(texts, { start, end });
       }
       fields[at] = value;
     }
     return fields;
   }
+}
+
+type TextSpan = { readonly start: number; readonly end: number };
+
+/** NaN unless a JSON text is a date that begins as clients write dates, with `{"$d`. */
+function dateMsAt(bytes: Uint8Array, span: TextSpan): number {
+  const { start, end } = span;
+  const mayBeDate = end > start && end - start <= DATE.textBytesMax &&
+    bytes[start] === OPEN_OBJECT && bytes[start + 2] === DOLLAR &&
+    bytes[start + 3] === LETTER_D;
+  return mayBeDate ? dateMsOf(NO_PICKER.build(bytes, span)) : NaN;
+}
+
+function valueAt(texts: Uint8Array, span: TextSpan): unknown {
+  if (texts[span.start] !== 0) return NO_PICKER.build(texts, span);
+  for (let at = 1; at < DATE.bytes.length; at++) {
+    DATE.bytes[at] = texts[span.start + at]!;
+  }
+  return new PickedDate(DATE_VIEW.getFloat64(1));
 }

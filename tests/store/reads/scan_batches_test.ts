@@ -418,7 +418,7 @@ Deno.test("scan batches: a scan that exceeds the cache keeps its first batches",
 Deno.test("scan batches: a compaction leaves nothing of a deleted record", () => {
   const world = plainWorld(400), { batches } = world.rows.pages.share;
   const byOwner = { totals: { groupBy: "owner" } };
-  const order = { id: JSON.stringify([false, [""], ""]), reverse: false };
+  const order = { id: JSON.stringify([false, [""]]), reverse: false };
   const remembered = () => {
     let text = "";
     for (let next = batches.after(order, ""); next;) {
