@@ -19,8 +19,9 @@ import { dateMsOf, PickedDate } from "../proto/formats/sortable_value.ts";
 
 /** A code is one byte, so columns have at most this many rows. */
 export const ROWS_MAX = 256;
-/** About what a typed array takes besides its elements. */
+/** About what a typed array takes besides its elements: with its own buffer, and without. */
 export const ARRAY_BYTES = 200;
+const VIEW_BYTES = 120;
 
 /** A value is a record with readable fields, may be a record to a client, or is no record. */
 export const ROW_KINDS = { picked: 0, unreadable: 1, noRecord: 2 } as const;
@@ -61,9 +62,9 @@ export function bytesOfColumns(
 ): number {
   return columns.reduce(
     (sum, { codes, texts, starts }, at) =>
-      sum + 3 * ARRAY_BYTES + 2 * names[at]!.length + codes.length +
+      sum + 3 * VIEW_BYTES + 2 * names[at]!.length + codes.length +
       texts.length + starts.byteLength,
-    ARRAY_BYTES + kinds.length,
+    2 * ARRAY_BYTES + kinds.length,
   );
 }
 
@@ -98,7 +99,7 @@ export class FieldWriter {
     this.#picker = new FieldPicker(names);
     this.#kinds = new Uint8Array(rows);
     for (let at = 0; at < names.length; at++) {
-      (this.#columns[at] ??= new ColumnWriter()).begin(rows);
+      (this.#columns[at] ??= new ColumnWriter()).begin();
     }
   }
 
@@ -138,25 +139,35 @@ export class FieldWriter {
     return bytes;
   }
 
+  /** All columns share one buffer. */
   finish(): FieldColumns {
-    const columns = this.#names.map((_, at) => this.#columns[at]!.finish());
-    return { names: this.#names, columns, kinds: this.#kinds };
+    const names = this.#names, kinds = this.#kinds, rows = kinds.length;
+    const writers = this.#columns.slice(0, names.length), offsets = [0];
+    for (const writer of writers) {
+      offsets.push(offsets.at(-1)! + 4 * writer.wordsFor(rows));
+    }
+    const buffer = new ArrayBuffer(offsets.at(-1)!);
+    const columns = writers.map((writer, at) =>
+      writer.finish(buffer, { offset: offsets[at]!, rows })
+    );
+    return { names, columns, kinds };
   }
 }
 
 class ColumnWriter {
-  #codes = NO_BYTES;
+  readonly #codes = new Uint8Array(ROWS_MAX);
+  readonly #starts = new Uint32Array(ROWS_MAX + 1);
   #texts = new Uint8Array(SLOTS);
-  #starts = [0];
+  /** The number of texts. */
+  #count = 0;
   /**
    * By the hash of a text, the code that may have this text. After a collision, a text is stored
    * again, so no choice of values can make the writer slow.
    */
   readonly #slots = new Uint8Array(SLOTS);
 
-  begin(rows: number): void {
-    this.#codes = new Uint8Array(rows);
-    this.#starts = [0];
+  begin(): void {
+    this.#count = 0;
   }
 
   set(row: number, bytes: Uint8Array, start: number, end: number): void {
@@ -166,23 +177,39 @@ class ColumnWriter {
     }
     const slot = (hash >>> 16) % SLOTS, starts = this.#starts;
     const code = this.#slots[slot]!, own = starts[code]! - start;
-    if (code + 1 < starts.length && starts[code + 1]! - 1 - own === end) {
+    if (code < this.#count && starts[code + 1]! - 1 - own === end) {
       const texts = this.#texts;
       let at = start;
       while (at < end && texts[own + at] === bytes[at]) at++;
       if (at === end) return void (this.#codes[row] = code);
     }
-    this.#codes[row] = this.#slots[slot] = starts.length - 1;
+    this.#codes[row] = this.#slots[slot] = this.#count;
     this.#append(bytes, start, end);
   }
 
-  finish(): Column {
-    const texts = this.#texts.slice(0, this.#starts.at(-1));
-    return { codes: this.#codes, texts, starts: new Uint32Array(this.#starts) };
+  /** The size of the column, in words of four bytes. */
+  wordsFor(rows: number): number {
+    const count = this.#count;
+    return count + 1 + Math.ceil((rows + this.#starts[count]!) / 4);
+  }
+
+  /** Copies the column into a buffer, from an offset in bytes on. */
+  finish(
+    buffer: ArrayBuffer,
+    { offset, rows }: { offset: number; rows: number },
+  ): Column {
+    const count = this.#count, textBytes = this.#starts[count]!;
+    const starts = new Uint32Array(buffer, offset, count + 1);
+    const codes = new Uint8Array(buffer, offset += starts.byteLength, rows);
+    const texts = new Uint8Array(buffer, offset + rows, textBytes);
+    starts.set(this.#starts.subarray(0, count + 1));
+    codes.set(this.#codes.subarray(0, rows));
+    texts.set(this.#texts.subarray(0, textBytes));
+    return { codes, texts, starts };
   }
 
   #append(bytes: Uint8Array, start: number, end: number): void {
-    const own = this.#starts.at(-1)! - start, length = own + end + 1;
+    const own = this.#starts[this.#count]! - start, length = own + end + 1;
     if (length > this.#texts.length) {
       const larger = new Uint8Array(2 * length);
       larger.set(this.#texts);
@@ -193,7 +220,7 @@ class ColumnWriter {
       texts.set(bytes.subarray(start, end), own + start);
     } else for (let at = start; at < end; at++) texts[own + at] = bytes[at]!;
     texts[length - 1] = SPACE;
-    this.#starts.push(length);
+    this.#starts[++this.#count] = length;
   }
 }
 

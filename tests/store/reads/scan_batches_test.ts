@@ -46,8 +46,9 @@ const INDEXES = [["n"], ["status", "-n"], ["tags", "n"]].map((
 const STATUSES = ['"new"', '"open"', '"done"'];
 const CUT = INITIAL_WIDTH / 2;
 
-/** Each key is its own shard key. */
-const keyOf = (n: number) => `t${`${n}`.padStart(4, "0")}`;
+/** Each key is its own shard key. Some keys aren't UTF-8. */
+const keyOf = (n: number) =>
+  `t${`${n}`.padStart(4, "0")}${n % 9 ? "" : "\xe9"}`;
 
 /** A view for which the node remembers nothing. */
 class ColdView extends View {
