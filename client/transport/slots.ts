@@ -122,7 +122,10 @@ export class Slots {
 
   /** Frees the slot of a ticket, or its place in the line. Further calls do nothing. */
   release(ticket: Ticket): void {
-    if (ticket.state === "served") this.#releasedMs = performance.now();
+    if (ticket.state === "served") {
+      this.#releasedMs = performance.now();
+      this.#client.freedPlaces.free(1);
+    }
     this.#end(ticket);
     this.#serveWaiting();
     if (this.isIdle) this.#line.rest();

@@ -6,6 +6,7 @@ import { type CallOptions, STEP_OF } from "../../../client/calls/arguments.ts";
 import { Requests } from "../../../client/keys/requests.ts";
 import type { Shards } from "../../../client/databases/shards.ts";
 import { update, type Updater } from "../../../client/transactions/update.ts";
+import { FreedPlaces } from "../../../client/transport/freed_places.ts";
 import type { Iteration } from "../../../client/transport/timeout.ts";
 import { FakeTime } from "../fake_time.ts";
 
@@ -17,6 +18,7 @@ function clientOf({ isBusy }: { isBusy: boolean }) {
   const connections = {
     timeoutMs: TIMEOUT_MS,
     waitingBytes: 0,
+    freedPlaces: new FreedPlaces(),
     get iteration(): Iteration {
       return { endMs: performance.now() };
     },

@@ -328,3 +328,18 @@ test("a node that is slow to check a password is not called unreachable", async 
   const end = connect(address, login).catch(codeOf);
   assertEquals(await time.advanceUntil(end), "DEADLINE_EXCEEDED");
 });
+
+testEach(
+  "a burst of functions that each await % three times isn't refused",
+  async (scene, { call, capacity }) => {
+    const thrice: Call = async (kv, options) => {
+      await call(kv, options);
+      await put(kv, options);
+      await call(kv, options);
+    };
+    const length = 3 * capacity * timeoutMs / TICK_MS;
+    const ends = Array.from({ length }, () => scene.start(thrice, PATIENT));
+    assertEquals(await scene.count(ends), { ok: length });
+  },
+  { pages: KINDS.pages, puts: LARGE_PUTS },
+);
