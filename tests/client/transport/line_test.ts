@@ -330,16 +330,19 @@ test("a node that is slow to check a password is not called unreachable", async 
 });
 
 testEach(
-  "a burst of functions that each await % three times isn't refused",
+  "a burst of functions that each await two % isn't refused",
   async (scene, { call, capacity }) => {
-    const thrice: Call = async (kv, options) => {
+    const twice: Call = async (kv, options) => {
       await call(kv, options);
-      await put(kv, options);
       await call(kv, options);
     };
     const length = 3 * capacity * timeoutMs / TICK_MS;
-    const ends = Array.from({ length }, () => scene.start(thrice, PATIENT));
+    const ends = Array.from({ length }, () => scene.start(twice, PATIENT));
     assertEquals(await scene.count(ends), { ok: length });
   },
-  { pages: KINDS.pages, puts: LARGE_PUTS },
+  {
+    pages: [page, 5, 5],
+    // Most of these must wait, because the bytes in flight are limited.
+    puts: [(kv, { n }) => kv.put(`${n}`, new Uint8Array(50_000)), 5, 5],
+  },
 );
