@@ -36,6 +36,7 @@ export const TITLE_ADVICE =
 
 const OPTIONS = {
   record_delimiter: ["\r\n", "\n", "\r"],
+  skip_empty_lines: true,
   // Spreadsheets save empty rows of any width. The caller checks the width of the other rows.
   relax_column_count: true,
   // A quote inside a cell is text, as in `27" wide`.

@@ -72,16 +72,18 @@ class RowParser {
   readonly #parser: Parser;
   #rows: Row[] = [];
   #hasHeader = false;
-  /** Where the current row begins. The count of csv-parse takes CRLF in a cell for two lines. */
-  #line: number;
-  /** Where the current cell begins in the file. */
+  /** The lines before the current row, without the empty lines that csv-parse has counted. */
+  #earlierLines: number;
+  /** Where the current cell begins in the file, without the empty lines since the last cell. */
   #cellStartBytes = 0;
+  /** The count of empty lines at the last cell. */
+  #emptyLines = 0;
 
   constructor(dialect: Dialect, options: RowOptions) {
     this.#dialect = dialect;
     this.#nulls = options.null ?? [];
     this.#lastLine = options["last-line"] ?? Infinity;
-    this.#line = dialect.from_line;
+    this.#earlierLines = dialect.from_line - 1;
     this.#parser = new Parser({
       ...dialect,
       cast: (text, info) => this.#cellOf(text, info),
@@ -113,22 +115,36 @@ class RowParser {
     return { dialect: this.#dialect, rows: this.#rows.splice(0) };
   }
 
+  /** Where the current row begins. The count of csv-parse takes CRLF in a cell for two lines. */
+  get #line(): number {
+    return 1 + this.#earlierLines + this.#parser.info.empty_lines;
+  }
+
   /** The option `to_line` would use the count of csv-parse. */
   get #isPastEnd(): boolean {
     return this.#line > this.#lastLine;
   }
 
-  #cellOf(text: string, { quoting, index, bytes }: InfoField): string | null {
+  #cellOf(text: string, info: InfoField): string | null {
+    const { quoting, index, bytes, empty_lines } = info;
     if (index >= CELLS_MAX) {
       throw new CommandError(`the row has more than ${CELLS_MAX} cells`);
     }
-    const writtenBytes = bytes - this.#cellStartBytes;
+    // `from_line` has counted the empty lines of a title already.
+    if (this.#cellStartBytes === 0 && this.#dialect.from_line > 1) {
+      this.#earlierLines -= empty_lines;
+    }
+    const writtenBytes = bytes - this.#cellStartBytes -
+      "\r\n".length * (empty_lines - this.#emptyLines);
+    this.#emptyLines = empty_lines;
     this.#cellStartBytes = bytes + 1;
     if (quoting) {
       // `relax_quotes` also accepts text after a closing quote, and puts the opening quote back.
-      // A forgotten quote would then join two rows. Such a cell is shorter than its proper form.
+      // A forgotten quote would then join two rows. Such a cell lacks four quotes of its proper
+      // form.
       const isBroken = text.startsWith('"') &&
-        writtenBytes < Buffer.byteLength(`"${text.replaceAll('"', '""')}"`);
+        writtenBytes + 4 <=
+          Buffer.byteLength(`"${text.replaceAll('"', '""')}"`);
       if (isBroken) throw new CommandError(MISPLACED_QUOTE);
       return text;
     }
@@ -146,7 +162,7 @@ class RowParser {
       this.#rows.push({ line: this.#line, cells });
       this.#hasHeader = true;
     }
-    this.#line += 1 + countLineEnds(cells.join());
+    this.#earlierLines += 1 + countLineEnds(cells.join());
     this.#cellStartBytes = this.#parser.info.bytes;
   }
 }

@@ -200,6 +200,11 @@ Deno.test("csv_records: tables arrive as people publish them", async () => {
       'id\nTotal\nSource: x,y\n"a" b',
       '2 u/Total {"id":"Total"}',
     ],
+    [
+      { "header-line": 5 },
+      'a\n\n\nb\nv,id\n\n"""A"" b",a',
+      '7 u/a {"v":"\\"A\\" b","id":"a"}',
+    ],
     [numbered, "email\na@b", '2 u/1 {"email":"a@b"}'],
     [
       { ...numbered, delimiter: "semicolon" },
