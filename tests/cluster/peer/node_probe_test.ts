@@ -53,7 +53,7 @@ needs(
     );
     await using node = await testPeer("n2", { addresses: { n1: "n1:1" } });
     const other = await bind();
-    using _ = { [Symbol.dispose]: () => other.server.forceShutdown() };
+    using _ = { [Symbol.dispose]: () => other.server.destroy() };
     const kinds: Record<string, (socket: Socket) => void> = {
       "closes": (socket) => socket.resume().end(),
       "is silent": (socket) => socket.resume(),

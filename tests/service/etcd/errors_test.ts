@@ -18,10 +18,10 @@ needs(
     const result = applyOne(store, delRange({ start: "a", end: "d" }));
     assert(result.type === "error");
     assertMatch(
-      etcdStatus(errorOfResult(result)).details,
+      etcdStatus(errorOfResult(result)).message,
       RegExp(`^${TOO_LARGE}: .*derivedBytesMax.*dkv del`),
     );
     const other = new DkvError("REQUEST_TOO_LARGE", result.message);
-    assertEquals(etcdStatus(other).details, TOO_LARGE);
+    assertEquals(etcdStatus(other).message, TOO_LARGE);
   },
 );

@@ -54,6 +54,7 @@ class Fixture {
       beginMessage: () => {},
       writeEncoded: () => true,
       end: () => {},
+      endWith: () => {},
       keepReservation: () => {
         this.reservations++;
         return () => this.reservations--;
