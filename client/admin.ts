@@ -28,7 +28,7 @@ import { clearDatabase } from "./admin/clear.ts";
 import type { Client } from "./client.ts";
 import { requestsOf } from "./key_reader.ts";
 import { type Key, toRange } from "./calls/keys.ts";
-import type { DeleteRangeOptions } from "./operations/operation.ts";
+import type { DeleteRangeOptions } from "./operations/options.ts";
 import type { Requests } from "./keys/requests.ts";
 import type { Endpoints } from "./transport/endpoints.ts";
 

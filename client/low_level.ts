@@ -21,11 +21,13 @@ import type { GrantOptions, LeaseStatus } from "./keys/lease.ts";
 import { type KeyReader, requestsOf } from "./key_reader.ts";
 import {
   checkOperation,
-  checkTransaction,
   type OperationResult,
+} from "./operations/operation.ts";
+import {
+  checkTransaction,
   type Transaction,
   type TransactResult,
-} from "./operations/operation.ts";
+} from "./operations/transact.ts";
 import type { BatchOperation, Requests } from "./keys/requests.ts";
 import type { Entry } from "./calls/result.ts";
 import { IndexQueries } from "./indexes/untyped_queries.ts";
@@ -47,9 +49,8 @@ export type {
   Operation,
   OperationResult,
   PutOperation,
-  Transaction,
-  TransactResult,
 } from "./operations/operation.ts";
+export type { Transaction, TransactResult } from "./operations/transact.ts";
 export type { BatchOperation } from "./keys/requests.ts";
 export type {
   IndexQueries,

@@ -66,13 +66,12 @@ export type { SchemaResult } from "../client/collections/schema.ts";
 export type { ExtremeOf, SumOf } from "../client/indexes/totals_result.ts";
 export type { KeyReader } from "../client/key_reader.ts";
 export type { KeyValue, NumberLike } from "../client/key_value.ts";
+export type { ListingOptions } from "../client/operations/operation.ts";
 export type {
   DeleteProgress,
   Increment,
-  KeyProperty,
-  ListingOptions,
-  Relation,
-} from "../client/operations/operation.ts";
+} from "../client/operations/options.ts";
+export type { KeyProperty, Relation } from "../client/operations/transact.ts";
 export type {
   ENCODE,
   QUEUE_CLIENT,

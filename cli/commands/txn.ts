@@ -18,7 +18,8 @@
 import { LIMITS } from "../../base/limits.ts";
 import type { Compare } from "../../client/client.ts";
 import { LowLevel } from "../../client/low_level.ts";
-import type { Operation, Relation } from "../../client/operations/operation.ts";
+import type { Operation } from "../../client/operations/operation.ts";
+import type { Relation } from "../../client/operations/transact.ts";
 import {
   fits,
   lookUp,

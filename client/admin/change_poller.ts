@@ -15,7 +15,7 @@ import type { Requests } from "../keys/requests.ts";
 import { replacedHistory } from "../keys/watch_token.ts";
 import type { Change } from "../calls/result.ts";
 import { ShardWalk } from "../databases/shard_walk.ts";
-import { callOf } from "../transport/endpoints.ts";
+import { callOf } from "../transport/endpoint.ts";
 import { errorOf } from "../transport/messages.ts";
 import { isOutage } from "../transport/retry.ts";
 import { openStream } from "./response_stream.ts";

@@ -17,7 +17,7 @@ import {
 } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../calls/arguments.ts";
 import { Indexes } from "../indexes/indexes.ts";
-import type { DeleteRangeOptions } from "../operations/operation.ts";
+import type { DeleteRangeOptions } from "../operations/options.ts";
 import { queuesOf } from "../queues/queue_list.ts";
 import type { Requests } from "../keys/requests.ts";
 import { TenantNames } from "../tenants/tenant_names.ts";

@@ -8,7 +8,7 @@
 import type { DkvError } from "../../base/errors.ts";
 import { after, clearTimeout } from "../../base/time/timer.ts";
 import { type CallLimits, noResponse } from "../transport/channel.ts";
-import type { Call, Endpoint } from "../transport/endpoints.ts";
+import type { Call, Endpoint } from "../transport/endpoint.ts";
 import { responseReader } from "../transport/messages.ts";
 
 /** The call pauses when this many responses wait for the program. */

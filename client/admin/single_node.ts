@@ -17,7 +17,8 @@ import type { Client } from "../client.ts";
 import { Databases } from "../databases/databases.ts";
 import type { CallLimits } from "../transport/channel.ts";
 import { Connections } from "../transport/connections.ts";
-import { callOf, Endpoint, Endpoints } from "../transport/endpoints.ts";
+import { Endpoints } from "../transport/endpoints.ts";
+import { callOf, Endpoint } from "../transport/endpoint.ts";
 import { ClusterAdmin } from "./cluster.ts";
 
 /** The timeout of a write, with all retries. */

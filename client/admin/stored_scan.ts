@@ -25,7 +25,7 @@ import type {
   IndexFilter,
   Searched,
 } from "../operations/index_query.ts";
-import type { GetOptions } from "../operations/operation.ts";
+import type { GetOptions } from "../operations/options.ts";
 import {
   totalsOf,
   type UncheckedTotals,

@@ -13,12 +13,11 @@ import {
 } from "../calls/arguments.ts";
 import type { Requests } from "../keys/requests.ts";
 import type {
-  DeleteOptions,
   DeleteResult,
   Operation,
-  PutOptions,
   PutResult,
 } from "../operations/operation.ts";
+import type { DeleteOptions, PutOptions } from "../operations/options.ts";
 import {
   REQUIRED_INDEXES,
   type RequiredIndexes,

@@ -11,7 +11,7 @@
 
 import { isPromise } from "../../base/realms.ts";
 import type { Path } from "../../proto/formats/extended_json.ts";
-import type { PutOptions } from "../operations/operation.ts";
+import type { PutOptions } from "../operations/options.ts";
 import type { Content } from "../transactions/shown_entries.ts";
 import { InvalidValueError } from "./invalid_value.ts";
 import type { RewriteOptions } from "./rewrite.ts";

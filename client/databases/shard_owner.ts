@@ -7,11 +7,8 @@
 
 import type { ClientMethod } from "../../base/encoding/protobuf.ts";
 import type { CallLimits } from "../transport/channel.ts";
-import type {
-  Endpoint,
-  Endpoints,
-  RetryOptions,
-} from "../transport/endpoints.ts";
+import type { Endpoints, RetryOptions } from "../transport/endpoints.ts";
+import type { Endpoint } from "../transport/endpoint.ts";
 
 /** The way to the shard that owns one shard key. `Shards.ownerOf` provides it. */
 export interface OwnerRoute {

@@ -25,7 +25,7 @@ import {
   type QueryOperation,
 } from "../operations/index_query.ts";
 import { type Page, PAGE_LIMIT } from "../keys/list.ts";
-import { GET_OPTIONS, type GetOptions } from "../operations/operation.ts";
+import { GET_OPTIONS, type GetOptions } from "../operations/options.ts";
 import { deleteMatches, type QueryDeleteProgress } from "./query_delete.ts";
 import type { Requests } from "../keys/requests.ts";
 import type { Entry } from "../calls/result.ts";

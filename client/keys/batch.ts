@@ -13,12 +13,12 @@ import { shardKeyOf } from "../../proto/formats/shard_key.ts";
 import { type CallOptions, checkBytes } from "../calls/arguments.ts";
 import { bytesIn, copyPlainData } from "../calls/plain_data.ts";
 import { type Key, nameOf, toBytes } from "../calls/keys.ts";
+import type { DeleteResult } from "../operations/operation.ts";
 import type {
   DeleteOptions,
-  DeleteResult,
   GetOptions,
   SnapshotOptions,
-} from "../operations/operation.ts";
+} from "../operations/options.ts";
 import type { Prefix } from "../calls/prefix.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "../calls/result.ts";

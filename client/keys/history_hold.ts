@@ -22,12 +22,8 @@ import { HISTORY_HOLD } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../calls/arguments.ts";
 import type { Shard, Shards } from "../databases/shards.ts";
 import type { CallLimits } from "../transport/channel.ts";
-import {
-  type Call,
-  callOf,
-  type Endpoint,
-  type Endpoints,
-} from "../transport/endpoints.ts";
+import type { Endpoints } from "../transport/endpoints.ts";
+import { type Call, callOf, type Endpoint } from "../transport/endpoint.ts";
 
 /** The first call is in time even for the shortest `historyMs`. Nodes say when to renew. */
 const FIRST_CALL_MS = 250;

@@ -14,7 +14,8 @@ import {
 } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../calls/arguments.ts";
 import type { Owner } from "../databases/shard_owner.ts";
-import { callOf, type RetryOptions } from "../transport/endpoints.ts";
+import type { RetryOptions } from "../transport/endpoints.ts";
+import { callOf } from "../transport/endpoint.ts";
 import { toBytes } from "../calls/keys.ts";
 import { errorOf, toInteger } from "../transport/messages.ts";
 import { Lease } from "./lease.ts";

@@ -27,7 +27,8 @@ import {
   type Timer,
 } from "../../base/time/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
-import { callOf, type Endpoints } from "../transport/endpoints.ts";
+import type { Endpoints } from "../transport/endpoints.ts";
+import { callOf } from "../transport/endpoint.ts";
 import { ATTEMPT_MS } from "../transport/timeout.ts";
 
 /**

@@ -6,12 +6,8 @@
  */
 
 import { selectsNothing } from "../calls/keys.ts";
-import type {
-  Operation,
-  OperationResult,
-  Transaction,
-  TransactResult,
-} from "./operation.ts";
+import type { Operation, OperationResult } from "./operation.ts";
+import type { Transaction, TransactResult } from "./transact.ts";
 
 /**
  * Sends a transaction without its operations on empty ranges. The result still has an element for

@@ -7,12 +7,11 @@
  */
 
 import type { CallOptions } from "../calls/arguments.ts";
-import {
-  Atomic,
-  type AtomicResult,
-  type CheckedTransaction,
-  type TransactResult,
-} from "../operations/operation.ts";
+import type {
+  CheckedTransaction,
+  TransactResult,
+} from "../operations/transact.ts";
+import { Atomic, type AtomicResult } from "../operations/atomic.ts";
 
 /** Counts the completing commits of one run whose `ok` the handler hasn't read. */
 export interface UnreadOutcomes {

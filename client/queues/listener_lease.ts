@@ -32,7 +32,7 @@ import { sendSpare, SpareRenewals } from "../keys/spare_renewals.ts";
 import type { CallLimits } from "../transport/channel.ts";
 import { closedError } from "../transport/connections.ts";
 import { isJumpPending, watchJumps } from "../transport/elapsed_time.ts";
-import { callOf, type Endpoint } from "../transport/endpoints.ts";
+import { callOf, type Endpoint } from "../transport/endpoint.ts";
 import { errorOf } from "../transport/messages.ts";
 import { TURN_MS_MAX } from "./turn_budget.ts";
 

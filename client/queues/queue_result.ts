@@ -14,7 +14,7 @@ import type { CallOptions } from "../calls/arguments.ts";
 import type { Owner } from "../databases/shard_owner.ts";
 import { forwardAbort } from "../calls/signals.ts";
 import { cannotReach } from "../transport/channel.ts";
-import type { Endpoint } from "../transport/endpoints.ts";
+import type { Endpoint } from "../transport/endpoint.ts";
 import { responseReader } from "../transport/messages.ts";
 import { QueueMessage } from "../operations/queue_message.ts";
 import { inPresentContext } from "../transport/runtime.ts";

@@ -11,7 +11,7 @@ import { DkvError } from "../../base/errors.ts";
 import { decodeLeniently } from "../../base/encoding/utf8.ts";
 import { decodeDecimal, isInt64 } from "../../proto/formats/decimal.ts";
 import { type Key, toBytes, type Value } from "../calls/keys.ts";
-import type { Expiry, Increment } from "../operations/operation.ts";
+import type { Expiry, Increment } from "../operations/options.ts";
 
 /** The value of a key, and when the key expires. */
 interface Content {

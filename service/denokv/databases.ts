@@ -10,7 +10,7 @@ import { type Config, isBehindProxy, isLocal } from "../../base/config.ts";
 import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import { ANONYMOUS, type Caller } from "../../store/users/caller.ts";
 import type { TokenUser } from "../authentication.ts";
-import type { ApiOptions } from "../server/handler.ts";
+import type { ApiOptions } from "../server/contexts.ts";
 
 /**
  * The built-in token, for the database `default`. While authentication is enabled, it gives no

@@ -18,7 +18,8 @@
  * @module
  */
 
-import { type ApiOptions, toError } from "../server/handler.ts";
+import type { ApiOptions } from "../server/contexts.ts";
+import { toError } from "../server/call_errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { NO_DATABASE, type OperationCode } from "../server/operation_counts.ts";
 import {

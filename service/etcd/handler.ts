@@ -10,13 +10,13 @@
 
 import { createHash } from "node:crypto";
 import type { ResponseHeader } from "../../proto/generated/etcd.ts";
+import type { HandlersOf } from "../server/handler.ts";
 import {
   type ApiOptions,
   contextsByService,
-  type HandlersOf,
-  toError,
   type UnaryContext,
-} from "../server/handler.ts";
+} from "../server/contexts.ts";
+import { toError } from "../server/call_errors.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
 import type { BackupService } from "../backup_service.ts";
 import type { KeyValueService } from "../key_value_service.ts";

@@ -25,11 +25,11 @@ import { checkRequest } from "../../store/operations/table.ts";
 import { TRUSTED } from "../../store/users/caller.ts";
 import type { EtcdContext, EtcdHandlers } from "./handler.ts";
 import {
-  type HandlerOptions,
   requiresLeader,
   signalOf,
   type StreamCall,
 } from "../server/handler.ts";
+import type { HandlerOptions } from "../server/callers.ts";
 import { EtcdError } from "./errors.ts";
 import { toPutOperation } from "./convert.ts";
 import { rangeWith } from "../../store/queues/keys.ts";

@@ -22,7 +22,7 @@ import type * as etcd from "../../proto/generated/etcd.ts";
 import type { WatchEvent } from "../../store.ts";
 import { isPart, type Watch } from "../../store/watches/watch.ts";
 import { type DuplexStream, GRPC_MESSAGE_BYTES_MAX } from "../server/call.ts";
-import { ResponseWriter } from "../server/handler.ts";
+import { ResponseWriter } from "../server/flow_control.ts";
 import type { EtcdContext } from "./handler.ts";
 import {
   EMPTY_WATCH_RESPONSE,

@@ -6,7 +6,8 @@
 
 import type * as api from "../../proto/generated/kvstore.ts";
 import { listIndexes } from "../../store/reads/index_list.ts";
-import type { Context, HandlersOf } from "../server/handler.ts";
+import type { HandlersOf } from "../server/handler.ts";
+import type { Context } from "../server/contexts.ts";
 import { write } from "./key_value.ts";
 import { checkRange } from "./requests.ts";
 

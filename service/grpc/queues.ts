@@ -24,7 +24,8 @@ import { ITEMS_MAX, type Viewer } from "../../store/queues/reader.ts";
 import type { Key } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
-import type { Context, HandlersOf } from "../server/handler.ts";
+import type { HandlersOf } from "../server/handler.ts";
+import type { Context } from "../server/contexts.ts";
 import { listen, messagesBytes, watchMessage } from "./queue_streams.ts";
 
 const QUEUES_PER_PAGE_MAX = 1000;

@@ -22,13 +22,13 @@ Deno.test("admin_service: only members can be drained", async () => {
       }],
     }),
   });
-  await admin.changeDatabases(
+  await admin.databaseChanges.change(
     { type: "drain", node: "n1", isDraining: true },
     CALL,
   );
   const error = await assertRejects(
     () =>
-      admin.changeDatabases(
+      admin.databaseChanges.change(
         { type: "drain", node: "n9", isDraining: true },
         CALL,
       ),
@@ -36,7 +36,7 @@ Deno.test("admin_service: only members can be drained", async () => {
   );
   assertEquals(error.code, "MEMBERSHIP_REFUSED");
   // It may have been removed since then.
-  await admin.changeDatabases(
+  await admin.databaseChanges.change(
     { type: "drain", node: "n9", isDraining: false },
     CALL,
   );
@@ -63,7 +63,7 @@ Deno.test("admin_service: a database is placed again if a removal overtakes its 
   await admin.members({ ...CALL, allowStale: false });
   assertEquals(group.configuration.learners, ["n2"]);
   const quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
-  await admin.changeDatabases({
+  await admin.databaseChanges.change({
     type: "create",
     name: "d",
     shards: 0,
@@ -101,7 +101,7 @@ Deno.test("admin_service: the reason for giving up a split goes away after an ho
   await change({ type: "advanceSplit", step: "abort", ...step });
   const shownAfter = async (minutes: number) => {
     timeMs = group.logTimeMs + minutes * 60_000;
-    const { databases } = await admin.listDatabases(CALL);
+    const { databases } = await admin.databaseList.list(CALL);
     return databases.find(({ name }) => name === "events")!.splitError?.code;
   };
   assertEquals(await shownAfter(59), error.code);

@@ -5,7 +5,7 @@ import { encode } from "../../base/encoding/protobuf.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { Connections } from "../../client/transport/connections.ts";
-import { callOf, Endpoint } from "../../client/transport/endpoints.ts";
+import { callOf, Endpoint } from "../../client/transport/endpoint.ts";
 import {
   type RestoreStep,
   writeRestoreStep,

@@ -495,7 +495,7 @@ Deno.test("service: reads of leases and TTLs count for the quota of requests, bu
   await service.write(grant(1n, 60_000), WRITE);
   await put(service, "a");
   const quota = { bytes: 0, keys: 0, requestsPerSecond: 1 };
-  await admin.changeDatabases(
+  await admin.databaseChanges.change(
     { type: "setQuota", name: "default", quota },
     WRITE,
   );

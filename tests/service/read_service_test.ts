@@ -385,7 +385,7 @@ needs(NODE_NEEDS, "reads: every kind passes the gate", async (t) => {
     "none exceeds the quota, but the node's own reads do",
     async () => {
       const quota = { bytes: 0, keys: 0, requestsPerSecond: 1 };
-      await admin.changeDatabases(
+      await admin.databaseChanges.change(
         { type: "setQuota", name: "default", quota },
         CALL,
       );

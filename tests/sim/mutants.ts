@@ -179,7 +179,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: "empty-write-has-revision",
     test: "tests/client/undo_integration_test.ts",
     what: "a write without a new version returns the revision of another write",
-    file: "client/operations/operation.ts",
+    file: "client/operations/transact.ts",
     find: "results.some(hasNewVersion) ? revision : undefined",
     replace: "revision",
   },

@@ -20,7 +20,8 @@ import {
   noResponse,
 } from "../../../client/transport/channel.ts";
 import { Connections } from "../../../client/transport/connections.ts";
-import { type Call, Endpoints } from "../../../client/transport/endpoints.ts";
+import { Endpoints } from "../../../client/transport/endpoints.ts";
+import type { Call } from "../../../client/transport/endpoint.ts";
 import {
   KEY_VALUE_KEEP_ALIVE,
   readStatusResponse,

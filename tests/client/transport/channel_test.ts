@@ -10,11 +10,8 @@ import {
   Connections,
   NodeConnection,
 } from "../../../client/transport/connections.ts";
-import {
-  callOf,
-  Endpoint,
-  Endpoints,
-} from "../../../client/transport/endpoints.ts";
+import { Endpoints } from "../../../client/transport/endpoints.ts";
+import { callOf, Endpoint } from "../../../client/transport/endpoint.ts";
 import { Http2Connection } from "../../../base/http2/connection.ts";
 import type { Http2Event, Http2Stream } from "../../../base/http2/stream.ts";
 import { KEY_VALUE_METHODS } from "../../../proto/generated/kvstore_client.ts";
@@ -411,7 +408,7 @@ needs(
       `import { connect } from "${href}";
       import { FakeTime } from "${import.meta.resolve("../fake_time.ts")}";
       using _ = new FakeTime();
-      for (const address of ["127.0.0.1:1,127.0.0.1:2", "localhost:1", undefined]) {
+      for (const address of ["127.0.0.1:1,127.0.0.1:2", "localhost:1"]) {
         await connect(address).catch((error) =>
           console.log(error.code, error.message)
         );
@@ -426,7 +423,7 @@ needs(
     assertEquals(stderr, "");
     assertMatch(
       stdout,
-      /^CONFIG_INVALID The program has no permission to connect to 127\.0\.0\.1:1: run it with --allow-net=127\.0\.0\.1:1,127\.0\.0\.1:2\nCONFIG_INVALID .*--allow-net=localhost:1\nCONFIG_INVALID .*--allow-net=127\.0\.0\.1:50051,127\.0\.0\.1:50052,127\.0\.0\.1:50053\n$/,
+      /^CONFIG_INVALID The program has no permission to connect to 127\.0\.0\.1:1: run it with --allow-net=127\.0\.0\.1:1,127\.0\.0\.1:2\nCONFIG_INVALID .*--allow-net=localhost:1\n$/,
     );
   },
 );

@@ -8,7 +8,7 @@ import { rangeOf } from "../../../client/calls/keys.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import type { Channel } from "../../../client/transport/channel.ts";
 import { NodeConnection } from "../../../client/transport/connections.ts";
-import { callOf, Endpoint } from "../../../client/transport/endpoints.ts";
+import { callOf, Endpoint } from "../../../client/transport/endpoint.ts";
 import { FULL_BACKUP } from "../../../cluster/backup/request.ts";
 import { ORIGIN } from "../../../cluster/disk/timeline_block.ts";
 import { shardOf } from "../../../proto/formats/shard_key.ts";

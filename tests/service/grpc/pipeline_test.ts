@@ -22,7 +22,7 @@ import { indexQuery, put as putRequest } from "../../store/requests.ts";
 import { runCycle } from "../../cluster/group/cycle.ts";
 
 const { toError } = await imported(() =>
-  import("../../../service/server/handler.ts")
+  import("../../../service/server/call_errors.ts")
 );
 const { servePipeline } = await imported(() =>
   import("../../../service/grpc/pipeline.ts")

@@ -4,7 +4,7 @@ import { assert, assertEquals } from "@std/assert";
 import { imported, needs } from "../../harness/needs.ts";
 
 const { timeoutOf } = await imported(() =>
-  import("../../../service/server/handler.ts")
+  import("../../../service/server/callers.ts")
 );
 
 needs(["env"], "handler: a node gives up before its client does", () => {
