@@ -10,7 +10,7 @@ import {
   closingQuote,
   JsonSyntaxError,
   parseInSteps,
-} from "../proto/formats/json_parser.ts";
+} from "./encoding/json_parser.ts";
 import { countLineEnds } from "./encoding/text.ts";
 import { show } from "./json_schema.ts";
 import { allSteps } from "./resources/scheduler.ts";

@@ -18,6 +18,7 @@
 
 import type { Settings } from "../base/config.ts";
 import { futureMembersOf } from "../replicate/members.ts";
+import type { Load } from "../proto/generated/peer.ts";
 import type {
   Configuration,
   MemberId,
@@ -27,10 +28,12 @@ import type {
 import type { GroupId, HostId } from "../store/catalogue/catalogue.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
 import type { LargestShardKey } from "../store/splits/shard_key_sizes.ts";
-import type { KeyChecks } from "./verification/key_checks.ts";
 import type { Redundancy, ReplicaReport } from "./placement/redundancy.ts";
 import { loadsOf, type Traffic, trafficOf } from "./placement/load.ts";
 import type { HotShardKey } from "./placement/split_advice.ts";
+
+/** What one node tells another node about the checks of its keys. */
+export type CheckReport = Pick<Load, "failedChecks" | "passedChecks">;
 
 /** How often a node sends its report. */
 export const REPORT_TICKS = 40;
@@ -82,7 +85,11 @@ export interface LoadReportsOptions {
     Redundancy,
     "tick" | "ownReport" | "reportOn" | "receive"
   >;
-  readonly keyChecks: Pick<KeyChecks, "reportTo" | "receive">;
+  /** See `verification/key_checks.ts`. */
+  readonly keyChecks: {
+    reportTo(host: HostId): CheckReport;
+    receive(host: HostId, report: CheckReport): void;
+  };
   readonly isUp: (host: HostId) => boolean;
   /** Whether this node refuses writes for lack of space. */
   readonly isDiskFull: () => boolean;

@@ -125,6 +125,20 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "transactions",
     "operations",
   ],
+  cluster: [
+    "disk",
+    "backup",
+    "peer",
+    "group",
+    "placement",
+    "snapshots",
+    "membership",
+    "resources",
+    "replicas",
+    "verification",
+    "split",
+    "monitoring",
+  ],
   client: [
     "calls",
     "transport",
@@ -389,7 +403,8 @@ needs(["read"], "style: modules import only what their area may", () => {
   const wrong: string[] = [];
   for (const module of modules()) {
     const own = areaOf(module.path) ?? "";
-    const allowed = [own, ...SHARED_AREAS, ...AREAS[own] ?? []];
+    const shared = own.startsWith("base") ? ["base"] : SHARED_AREAS;
+    const allowed = [own, ...shared, ...AREAS[own] ?? []];
     for (const target of importsOf(module.path, module.text)) {
       const area = areaOf(target) ?? "";
       if (!allowed.includes(area)) {

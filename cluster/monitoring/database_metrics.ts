@@ -22,19 +22,8 @@ import {
 } from "../../store/catalogue/catalogue.ts";
 import { recentSplitError } from "../../store/catalogue/catalogue_splits.ts";
 import { nodeOfMember } from "../peer/identity.ts";
-import type { GroupHistory } from "../../proto/generated/peer.ts";
 import { extentOf } from "../replicas/replica_counts.ts";
-import type { ReplicaSummary } from "../replicas/replica_summary.ts";
-
-/** A running replica on this node. */
-export interface ReplicaFigures extends ReplicaSummary {
-  readonly database: string;
-  /** The size that a quota of bytes counts. */
-  readonly quotaBytes: number;
-  readonly history: GroupHistory;
-  /** The copies that this replica sends, and that were refused or interrupted. */
-  readonly failingCopies: number;
-}
+import type { ReplicaFigures } from "../replicas/replica_summary.ts";
 
 /** The databases, as one node knows them. */
 export interface DatabaseFigures {

@@ -32,7 +32,8 @@ import {
 } from "../../store/catalogue/catalogue.ts";
 import { addContents } from "../../store/key_index/key_census.ts";
 import type { NodeMemory } from "../resources/node_memory.ts";
-import { type LedKeys, writeQueueMetrics } from "./queue_metrics.ts";
+import { writeQueueMetrics } from "./queue_metrics.ts";
+import type { LedKeys } from "../replicas/replica_summary.ts";
 import type { VerificationState } from "../verification/verification.ts";
 
 const READY_HELP = "Whether the node is ready.";

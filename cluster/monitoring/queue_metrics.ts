@@ -25,9 +25,8 @@ import {
   shownPath,
 } from "../../proto/formats/tenant.ts";
 import type { QueueStatus } from "../../proto/generated/kvstore.ts";
-import type { Contents } from "../../store/key_index/key_census.ts";
 import type { MessageCounts } from "../../store/queues/queue_groups.ts";
-import type { QueueReader } from "../../store/queues/reader.ts";
+import type { LedKeys } from "../replicas/replica_summary.ts";
 
 /** Clients choose the names of queues, so the number of series needs a limit. */
 const QUEUES_MAX = 200;
@@ -48,18 +47,6 @@ interface ListedQueue {
 type Gauges =
   & MessageCounts
   & Pick<QueueStatus, "ageMs" | "listeners" | "isPaused" | "tenants">;
-
-/** What a group holds that this node leads. */
-export interface LedKeys {
-  readonly database: string;
-  /** The id of the group. */
-  readonly group: string;
-  readonly queues: Pick<QueueReader, "ungroupedNames" | "status" | "others">;
-  /** The numbers of keys and indexes, as users count them. */
-  readonly contents: Contents;
-  /** The Unix time by which the group decides which messages are due. */
-  readonly wallMs: number;
-}
 
 export function writeQueueMetrics(
   text: MetricsText,

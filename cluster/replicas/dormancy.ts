@@ -22,6 +22,7 @@
 
 import type { Settings } from "../../base/config.ts";
 import { CLOCK_ERROR_MS_MAX } from "../../store/eras.ts";
+import type { ReplicaSizes } from "../resources/disk_maintenance.ts";
 
 /** A replica may lie dormant once it has been quiescent and unused for this many ticks. */
 const QUIET_TICKS = 100;
@@ -37,13 +38,6 @@ const REVIEWS = { perHistory: 12, ticksMax: 6000 } as const;
 
 /** One check puts at most this many replicas to rest, so that it doesn't stall the node. */
 const RESTS_PER_CHECK_MAX = 200;
-
-/** What the regular checks of a node add up over its replicas; see `hosted_replica.ts`. */
-export interface ReplicaSizes {
-  readonly headBytes: number;
-  readonly fileBytes: number;
-  readonly pendingBytes: number;
-}
 
 /** The sums over the dormant replicas. */
 export interface DormantTotals extends ReplicaSizes {

@@ -13,7 +13,6 @@ import type { Logger } from "../../base/monitoring/log.ts";
 import type { Scheduler } from "../../base/resources/scheduler.ts";
 import type { TokenBucket } from "../../base/resources/token_bucket.ts";
 import type { Store } from "../../store.ts";
-import type { ReplicaFigures } from "../monitoring/database_metrics.ts";
 import type { ReplicaFiles } from "../disk/data_directory.ts";
 import { runDiskSteps } from "../disk/disk_steps.ts";
 import type {
@@ -27,9 +26,13 @@ import type { GroupOptions, GroupOutputs } from "../group/group_options.ts";
 import { IncomingSnapshots } from "../snapshots/incoming.ts";
 import { type CopyProgress, OutgoingSnapshot } from "../snapshots/outgoing.ts";
 import type { SnapshotFiles } from "../snapshots/snapshot_files.ts";
-import type { LedKeys } from "../monitoring/queue_metrics.ts";
 import { ReplicaCounts } from "./replica_counts.ts";
-import { type ReplicaSummary, summaryOf } from "./replica_summary.ts";
+import {
+  type LedKeys,
+  type ReplicaFigures,
+  type ReplicaSummary,
+  summaryOf,
+} from "./replica_summary.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import { membersOf } from "../../replicate/members.ts";
 import type {

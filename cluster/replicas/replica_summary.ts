@@ -17,6 +17,8 @@ import type {
 } from "../../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue/catalogue.ts";
 import type { Contents } from "../../store/key_index/key_census.ts";
+import type { QueueReader } from "../../store/queues/reader.ts";
+import type { GroupHistory } from "../../proto/generated/peer.ts";
 import type { Group } from "../group/group.ts";
 
 export interface ReplicaSummary {
@@ -128,4 +130,26 @@ function limitsOf(
     ...id === DEFAULT &&
       { usersMax: { used: store.users.size, limit: LIMITS.usersMax } },
   };
+}
+
+/** A running replica on this node. */
+export interface ReplicaFigures extends ReplicaSummary {
+  readonly database: string;
+  /** The size that a quota of bytes counts. */
+  readonly quotaBytes: number;
+  readonly history: GroupHistory;
+  /** The copies that this replica sends, and that were refused or interrupted. */
+  readonly failingCopies: number;
+}
+
+/** What a group holds that this node leads. */
+export interface LedKeys {
+  readonly database: string;
+  /** The id of the group. */
+  readonly group: string;
+  readonly queues: Pick<QueueReader, "ungroupedNames" | "status" | "others">;
+  /** The numbers of keys and indexes, as users count them. */
+  readonly contents: Contents;
+  /** The Unix time by which the group decides which messages are due. */
+  readonly wallMs: number;
 }

@@ -19,9 +19,15 @@ import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { DiskRoom, ROOM_BYTES } from "../disk/room.ts";
 import { hasCompactedRows } from "../group/compaction.ts";
 import { journalBytesMax } from "../group/log_retention.ts";
-import type { ReplicaSizes } from "../replicas/dormancy.ts";
 import { defragment, type ReplicaWithFile } from "./defragment.ts";
 import { FileShrinker, RETURNED_BYTES_MIN } from "./file_shrinker.ts";
+
+/** What the regular checks of a node add up over its replicas; see `../replicas/`. */
+export interface ReplicaSizes {
+  readonly headBytes: number;
+  readonly fileBytes: number;
+  readonly pendingBytes: number;
+}
 
 /**
  * How often the groups that keep old parts of the journal from being deleted are asked to give them

@@ -26,20 +26,17 @@ import type { DkvError } from "../../base/errors.ts";
 import type { Logger } from "../../base/monitoring/log.ts";
 import type { JobOptions, Scheduler } from "../../base/resources/scheduler.ts";
 import type { Cancel } from "../../base/time/clock.ts";
-import type { Load } from "../../proto/generated/peer.ts";
 import type { Store } from "../../store.ts";
 import type { GroupId, HostId } from "../../store/catalogue/catalogue.ts";
 import { corruptError } from "../disk/errors.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { HostedReplica } from "../replicas/hosted_replica.ts";
+import type { CheckReport } from "../load_reports.ts";
 
 /** Up to this many reads and writes a second, the checks take about half of the node's time. */
 const QUIET_REQUESTS_PER_SECOND = 200;
 /** The load is measured over this time. In a single tick, a busy node may only wait for a sync. */
 const SAMPLE_MS = 1000;
-
-/** What one node tells another node about its checks. */
-export type CheckReport = Pick<Load, "failedChecks" | "passedChecks">;
 
 export interface KeyChecksOptions {
   readonly replicas: {

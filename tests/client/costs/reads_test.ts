@@ -17,7 +17,7 @@ import { type Read, READS } from "./reads.ts";
 /** The public methods without a call, by reason and class. Functions have the class "". */
 const EXEMPT: Record<string, Record<string, string>> = {
   "sends nothing": {
-    "": "is json unchecked dkvDriver",
+    "": "and buckets ifDefined is or json unchecked dkvDriver",
     Collection: "in",
     CollectionMirror: "get list",
     CollectionReader: "by",

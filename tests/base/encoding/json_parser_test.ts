@@ -2,7 +2,7 @@ import { assertEquals, assertGreater } from "@std/assert";
 import * as fc from "fast-check";
 import { allSteps } from "../../../base/resources/scheduler.ts";
 import { stepsOf, UNMETERED } from "../../../base/resources/work.ts";
-import { parseInSteps } from "../../../proto/formats/json_parser.ts";
+import { parseInSteps } from "../../../base/encoding/json_parser.ts";
 import "../../harness/seed.ts";
 
 const parse = (text: string) =>

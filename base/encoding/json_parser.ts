@@ -8,8 +8,8 @@
  * @module
  */
 
-import type { Steps } from "../../base/resources/scheduler.ts";
-import { type Meter, WORK } from "../../base/resources/work.ts";
+import type { Steps } from "../resources/scheduler.ts";
+import { type Meter, WORK } from "../resources/work.ts";
 
 export interface ParseOptions {
   readonly meter: Meter;
