@@ -34,31 +34,46 @@ export class SharedArrays {
   }
 
   /**
-   * Watches two paths, which begin at the top of the record. A path may be used twice. Without
-   * `allowsSame`, that holds only for an array at its end, whose elements are the values
-   * themselves.
+   * Watches a path beside some others, which all begin at the top of the record. A path may be used
+   * twice. Without `allowsSame`, that holds only for an array at its end, whose elements are the
+   * values themselves.
    */
   watch(
-    pair: SharedPart["pair"],
-    { chosen = 0, isTotaled = false, allowsSame = true }: {
+    first: PropertyPath,
+    { others, chosen = 0, isTotaled = false, allowsSame = true }: {
+      others: readonly PropertyPath[];
       chosen?: number;
       isTotaled?: boolean;
       allowsSame?: boolean;
     },
   ): void {
-    const [first, other] = pair;
-    let length = 0;
-    while (length < first.length && first[length] === other[length]) length++;
-    if (length === first.length && length === other.length) {
-      if (allowsSame) return;
-      length--;
-    }
+    const lengths = others.map((other) => {
+      let length = 0;
+      while (length < first.length && first[length] === other[length]) length++;
+      const isSame = length === first.length && length === other.length;
+      return !isSame ? length : allowsSame ? 0 : length - 1;
+    });
+    // The longest common part leads through the arrays of all shorter parts.
+    const length = Math.max(0, ...lengths);
     if (length <= chosen) return;
+    const pair = [first, others[lengths.indexOf(length)]!] as const;
     const names = first.slice(0, length), id = JSON.stringify([chosen, names]);
     if (this.#known.has(id)) return;
     this.#known.add(id);
     const path = this.#picked.pathOf(names);
     this.#parts.push({ path, pair, chosen, isTotaled });
+  }
+
+  /** Watches all pairs of some paths, which begin in the object at the path `above`. */
+  watchAll(paths: readonly PropertyPath[], above: PropertyPath): void {
+    // In sorted order, whatever two paths have in common is also common to two neighbours.
+    const sorted = paths.map((path) => JSON.stringify([...above, ...path]))
+      .sort()
+      .map((text): PropertyPath => JSON.parse(text));
+    for (let at = 1; at < sorted.length; at++) {
+      const others = [sorted[at]!];
+      this.watch(sorted[at - 1]!, { others, chosen: above.length });
+    }
   }
 
   /** True if two watched paths share an array of this record. */
@@ -79,11 +94,10 @@ export class SharedArrays {
       "INDEX_INVALID",
       `${paths} lead through the same array, ${array}, so they could mean one element or different elements. ` +
         (part.isTotaled
-          ? `To add up the elements one by one, pass each: ${array}. Without each, some and and() only choose whole records`
-          : `For one element, write ${array}: is({ some: { … } }). For any elements, pass the conditions separately to and()`),
+          ? `To add up the elements one by one, pass each: ${array}, or on the command line, --each. Without each, some and and() only choose whole records`
+          : `For one element, write ${array}: is({ some: { … } }), or on the command line, --some. For any elements, pass the conditions separately to and()`),
       {
-        advice:
-          "say whether the paths mean one element; on the command line, with --some or --each",
+        advice: "say whether the paths mean the same element",
       },
     );
   }

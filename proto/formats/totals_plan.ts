@@ -126,12 +126,9 @@ export class TotalsPlan {
     for (const first of [...summed, ...grouped]) {
       // A condition on `lines.cents` would seem to choose the lines whose `cents` are added.
       const allowsSame = grouped.includes(first);
-      for (const other of [...grouped, ...tested]) {
-        shared.watch([first, other], { isTotaled: true, allowsSame });
-      }
-      for (const other of summed) {
-        shared.watch([first, other], { isTotaled: true });
-      }
+      const others = [...grouped, ...tested];
+      shared.watch(first, { others, isTotaled: true, allowsSame });
+      shared.watch(first, { others: summed, isTotaled: true });
     }
   }
 

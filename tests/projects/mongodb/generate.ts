@@ -122,7 +122,7 @@ function randomValue(random: Random, path: string) {
   return random.chance(120) ? null : random.pick(random.pick(VALUES[path]!));
 }
 
-/** Half of the conditions name a field of the index, which the node tests in the entries. */
+/** Half of the conditions name a field of the index. */
 function randomWhere(random: Random, index: Index): Record<string, Test> {
   return Object.fromEntries(Array.from({ length: random.below(3) }, () => {
     const path = random.pick(
