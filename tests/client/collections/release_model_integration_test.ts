@@ -66,6 +66,17 @@ const anyRelease: fc.Arbitrary<Release> = fc.record({
   isForTenants: fc.boolean(),
 });
 
+/**
+ * Among many changes, one nearly always makes the index stale, which would hide a missed change.
+ */
+const oneDefault: fc.Arbitrary<Release> = anyRelease.map((release) => ({
+  ...release,
+  upgrades: [],
+  ...release.where === "lines.on"
+    ? { f: undefined, on: true }
+    : { f: "a", on: undefined, where: undefined },
+}));
+
 const anyValue = fc.constantFrom("a", "A", "b", null);
 const anyStep = fc.record({
   call: fc.constantFrom(
@@ -275,14 +286,14 @@ clientSteps("random releases of collections", {
     const answers: (number | null)[] = [];
     let stories = 0;
     const property = fc.property(
-      anyRelease,
+      fc.oneof(anyRelease, oneDefault),
       fc.array(anyStep, { minLength: 20, maxLength: 25 }),
       async (release, steps) => {
         const prefix = `story${stories++}/`;
         answers.push(...await run(kv, { release, steps, prefix }));
       },
     );
-    await fc.assert(property, { numRuns: 40 });
+    await fc.assert(property, { numRuns: 60 });
     assertGreater(answers.filter((count) => count === null).length, 0);
     assertGreater(answers.filter(Boolean).length, 0);
   },
