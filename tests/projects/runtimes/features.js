@@ -149,6 +149,15 @@ async function liveViews(kv) {
     await cars.put("1", { seats: 5 });
   }
   expect(counts, [0, 1]);
+  // Each later run keeps the answers of the other two keys, whose watches must confirm that.
+  const keys = ["a/1", "b/1", "c/1"], shown = [];
+  const readAll = (tx) => tx.getMany(keys);
+  for await (const entries of kv.live(readAll)) {
+    const { length } = entries.filter(Boolean);
+    if (shown.push(length) === 4) break;
+    await kv.put(keys[length], "");
+  }
+  expect(shown, [0, 1, 2, 3]);
 }
 
 async function copies(kv) {

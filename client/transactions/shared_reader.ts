@@ -1,0 +1,57 @@
+/**
+ * What the run of a transaction needs to get its answers from elsewhere than its own requests. Live
+ * views use that to share and keep answers (`live/view_reader.ts`).
+ *
+ * @module
+ */
+
+import type { FullTarget } from "../calls/keys.ts";
+import type { Span } from "../calls/span.ts";
+import type { Scan, ShareCall } from "../indexes/scan.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { QueriedRange } from "../operations/index_query.ts";
+import type { Operation } from "../operations/operation.ts";
+import type { SnapshotResult } from "../operations/transact.ts";
+import type { Match } from "./query.ts";
+import { SeenScan } from "./scan.ts";
+
+/** How a run would choose its revision by itself. @internal */
+export interface OwnPin {
+  /** The first key or range that the run has used. */
+  readonly first: FullTarget;
+  /** Chooses the current revision, and answers a read there. */
+  send(read: Operation): Promise<SnapshotResult>;
+}
+
+/**
+ * Stands in for the requests of one run. Other runs may get the same answers, so the run must copy
+ * what it gives to the program.
+ *
+ * @internal
+ */
+export interface SharedReader
+  extends Pick<Requests, "get" | "count" | "list" | "query"> {
+  /** Chooses the revision of the run. The result has no answer to `read`. */
+  pin(read: Operation, own: OwnPin): Promise<SnapshotResult>;
+  /** Makes one call of a scan without totals. */
+  readonly shareCall: ShareCall;
+  /**
+   * Completes the totals of a scan's filter. It either yields the `candidates`, which the caller
+   * adds to the filter, and returns true. Or it adds totals that are known, and returns false.
+   */
+  totals(
+    scan: Scan,
+    candidates: AsyncIterable<Match>,
+  ): AsyncGenerator<Match, boolean>;
+}
+
+/** What the totals of a scan depend on. Only a commit would need the `count` and the `revision`. */
+export function readsOfTotals(scan: Scan): {
+  listed?: (Span & { scan: SeenScan; count: number })[];
+  queried?: (QueriedRange & { scan: SeenScan })[];
+} {
+  const { query } = scan, seen = { scan: new SeenScan(scan), count: 0 };
+  return query
+    ? { queried: [{ ...seen, query, revision: 0 }] }
+    : { listed: [{ ...seen, ...seen.scan.keys }] };
+}
