@@ -11,11 +11,8 @@
 import { createHash } from "node:crypto";
 import type { ResponseHeader } from "../../proto/generated/etcd.ts";
 import type { HandlersOf } from "../server/handler.ts";
-import {
-  type ApiOptions,
-  contextsByService,
-  type UnaryContext,
-} from "../server/contexts.ts";
+import type { ApiOptions, UnaryContext } from "../server/contexts.ts";
+import { contextsByService } from "../server/database_context.ts";
 import { toError } from "../server/call_errors.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
 import type { BackupService } from "../backup_service.ts";

@@ -5,8 +5,6 @@
  */
 
 import type { Status } from "../../base/grpc.ts";
-import { refusalOfDatabaseId } from "../database_id.ts";
-import { DATABASE_ID_HEADER } from "./call.ts";
 import type { Config } from "../../base/config.ts";
 import type {
   ActivityResponse,
@@ -25,7 +23,6 @@ import type { RequestSampler } from "../top.ts";
 import type { OperationCounts } from "./operation_counts.ts";
 import type { CallProxy } from "./proxy.ts";
 import type { ServerCall } from "./server_call.ts";
-import { callerOf } from "./callers.ts";
 
 /** What the handlers of every API need from the node. */
 export interface ApiOptions {
@@ -82,62 +79,4 @@ export interface Context extends GrpcOptions, UnaryContext {
   header(): Header;
   /** Like `toStatus`, for errors that are sent as messages of a stream. */
   toError(error: unknown): DkvError;
-}
-
-/**
- * The context for the database that the client has chosen.
- *
- * @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_REPLACED and others; without a login,
- *   AUTH_REQUIRED
- */
-export function contextOf<C extends UnaryContext>(
-  context: C,
-  call: ServerCall,
-): C {
-  if (context.inDatabase === null) return context;
-  const own = contextByName(context, call);
-  const wanted = call.header(DATABASE_ID_HEADER);
-  const refusal = refusalOfDatabaseId(wanted, own.service);
-  if (refusal === null) return own;
-  // A call that names no database goes to the database of its user, but to `default` if its login
-  // has expired. The client must then be told to log in again, not that its database is gone.
-  const caller = callerOf(call, context);
-  throw context.service.admission.refusalOfUnauthenticated(caller) ?? refusal;
-}
-
-/** The context for the database that has the name in the call's metadata now. */
-function contextByName<C extends UnaryContext>(
-  context: C,
-  call: ServerCall,
-): C {
-  const { service, inDatabase } = context;
-  const { database } = call.info;
-  if (database === undefined || inDatabase === null) return context;
-  // Unauthenticated clients don't learn which databases exist.
-  const refusal = service.admission.refusalOfUnauthenticated(
-    callerOf(call, context),
-  );
-  if (refusal !== null) throw refusal;
-  try {
-    return inDatabase(database) as C;
-  } catch (error) {
-    throw context.router.errorFor(
-      error,
-      database,
-      call.header(DATABASE_ID_HEADER),
-    );
-  }
-}
-
-/**
- * Returns a function that finds the context for a database. `make` creates a context only once for
- * each replica on this node.
- */
-export function contextsByService<C extends UnaryContext>(
-  router: DatabaseRouter,
-  make: (service: KeyValueService) => C,
-): (database: string) => C {
-  const known = new WeakMap<KeyValueService, C>();
-  return (database) =>
-    known.getOrInsertComputed(router.serviceOf(database), make);
 }
