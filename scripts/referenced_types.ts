@@ -59,7 +59,6 @@ export type {
   IndexCountOptions,
   IndexNamed,
   NoReadOptions,
-  PageRecord,
 } from "../client/collections/records.ts";
 export type { ReadRecord } from "../client/collections/results.ts";
 export type { SchemaResult } from "../client/collections/schema.ts";
@@ -78,18 +77,14 @@ export type {
   QUEUE_PATH,
   QueueTarget,
 } from "../client/operations/queue_message.ts";
-export type { BOUNDS, Buckets } from "../client/operations/totals_options.ts";
+export type { BOUNDS } from "../client/operations/totals_options.ts";
 export type {
-  CombinedWhere,
   ELEMENT,
-  IfDefined,
-  MapMember,
   MEMBER,
   NamesOf,
   OPTIONAL,
   PARTS,
   PATHS,
-  SomeElement,
   VALUE,
 } from "../client/operations/where_types.ts";
 export type { OccurrenceOptions } from "../client/queues/queue.ts";
