@@ -404,9 +404,7 @@ async function openScanPostgres(
 ): Promise<ScanServer | null> {
   const postgres = await startPostgres(context);
   if (postgres === null) return null;
-  context.versions.push(
-    "It has no parallel workers, and no index with all fields of a scan.",
-  );
+  context.versions.push("It has no parallel workers.");
   return await createScanTable(postgres);
 }
 

@@ -2,6 +2,9 @@
  * The part `scans` of `deno task bench scale`: filters and totals in one node, and the same on
  * `jsonb` in PostgreSQL. Each scan passes all records, and both stores must give the same answer.
  *
+ * Some records get a new title between two scans, because a node remembers what it has scanned.
+ * The same writes are then measured alone, and their time is subtracted.
+ *
  * @module
  */
 
@@ -24,6 +27,7 @@ const TICKET = z.object({
   owner: z.string(),
   priority: z.number(),
   minutes: z.number(),
+  replies: z.number(),
   tags: z.array(z.string()),
   createdAt: z.number(),
 });
@@ -32,13 +36,19 @@ type Ticket = z.infer<typeof TICKET>;
 const SCANS = {
   filter: "a selective filter",
   filterByIndex: "a filter in the order of an index",
-  filterInIndex: "a filter on fields of the index",
   sum: "a grouped sum",
-  sumInIndex: "a grouped sum of fields of the index",
+  dashboard: "three sums by two groups",
 } as const;
 
 /** One in 200 records passes the filter. */
 const OWNERS = 40, PRIORITIES = 5;
+const UPDATES_BETWEEN_SCANS = 20;
+/** A node has compiled its code for a scan after about this many records. */
+const WARM_UP_RECORDS = 1_000_000, WARM_UP_SCANS_MAX = 50;
+const DASHBOARD = {
+  of: ["minutes", "replies", "priority"],
+  groupBy: ["owner", "status"],
+} as const;
 /** The gets are measured at this number of callers. */
 const GETS_IN_FLIGHT = 16;
 
@@ -46,11 +56,13 @@ const GETS_IN_FLIGHT = 16;
 export interface ScanServer
   extends Record<keyof typeof SCANS, () => Promise<string[]>> {
   load(records: number): Promise<void>;
+  /** Gives the tickets with these numbers a new title, in one write. */
+  update(numbers: readonly number[]): Promise<unknown>;
   get(id: string): Promise<unknown>;
   work(): Promise<{ readonly cpuMs: number }>;
 }
 
-/** About 340 bytes of JSON. */
+/** About 350 bytes of JSON. */
 function ticketOf(n: number): Ticket {
   const below = (part: number, end: number) => hashOf(8 * n + part) % end;
   return {
@@ -60,8 +72,16 @@ function ticketOf(n: number): Ticket {
     owner: `agent${below(2, OWNERS)}`,
     priority: below(3, PRIORITIES),
     minutes: below(4, 480),
+    replies: below(5, 12),
     tags: ["hw", `floor${below(0, 30)}`],
     createdAt: 1_700_000_000_000 + n,
+  };
+}
+
+function updatedTicketOf(n: number): Ticket {
+  return {
+    ...ticketOf(n),
+    title: `The printer took no paper at ${Date.now()}`,
   };
 }
 
@@ -69,10 +89,7 @@ export async function openScanNode(cleanup: Cleanup): Promise<ScanServer> {
   const node = await startNode(cleanup, { checkout: undefined });
   const kv = await cleanup.own(() => node.connect("default"));
   const tickets = kv.collection("ticket/", TICKET, {
-    indexes: {
-      createdAt: {},
-      all: { fields: ["status", "owner", "priority", "minutes"] },
-    },
+    indexes: { createdAt: {} },
   });
   const where = { owner: "agent7", priority: is({ gte: PRIORITIES - 1 }) };
   const sum = { of: "minutes", groupBy: "owner" } as const;
@@ -87,15 +104,20 @@ export async function openScanNode(cleanup: Cleanup): Promise<ScanServer> {
     },
     filter: () => keysOf(tickets.list({ where })),
     filterByIndex: () => keysOf(tickets.by("createdAt").list({ where })),
-    filterInIndex: () => keysOf(tickets.by("all").list({ where })),
     sum: async () => (await tickets.totals(sum)).map(textOf),
-    sumInIndex: async () => (await tickets.by("all").totals(sum)).map(textOf),
+    dashboard: async () => (await tickets.totals(DASHBOARD)).map(textOf),
+    async update(numbers) {
+      const write = kv.atomic();
+      for (const n of numbers) {
+        write.put(`ticket/${idOf(n)}`, JSON.stringify(updatedTicketOf(n)));
+      }
+      await write.commit();
+    },
     get: (id) => tickets.get(id),
     work: node.work,
   };
 }
 
-/** PostgreSQL has no index with all fields: its time for the whole table is the measure there. */
 export async function createScanTable(postgres: Postgres): Promise<ScanServer> {
   const run = (text: string, values: unknown[] = []) =>
     postgres.query({ text, values }) as Promise<Record<string, unknown>[]>;
@@ -115,11 +137,18 @@ export async function createScanTable(postgres: Postgres): Promise<ScanServer> {
   const select = `SELECT id, doc FROM tickets ${where}`;
   const idsOf = (rows: unknown[]) => rows.map((row) => `${Object(row).id}`);
   const filter = async () => idsOf(await run(select));
-  const minutes = "(doc->'minutes')::int";
-  const sum = async () =>
-    (await run(
-      `SELECT doc->>'owner' AS "group", count(*), sum(${minutes}), min(${minutes}), max(${minutes}) FROM tickets GROUP BY 1`,
-    )).map(textOf);
+  const totals = async (
+    { of, groupBy }: Record<"of" | "groupBy", readonly string[]>,
+  ) => {
+    const groups = groupBy.map((field) => `doc->>'${field}'`);
+    const figures = ["sum", "min", "max"].flatMap((name) =>
+      of.map((field) => `${name}((doc->'${field}')::int)`)
+    );
+    const columns = [...groups, "count(*)", ...figures]
+      .map((column, at) => `${column} AS c${at}`);
+    const text = `SELECT ${columns} FROM tickets GROUP BY ${groups}`;
+    return (await run(text)).map(textOf);
+  };
   return {
     async load(records) {
       for (let first = 0; first < records; first += BATCH_RECORDS) {
@@ -142,9 +171,14 @@ export async function createScanTable(postgres: Postgres): Promise<ScanServer> {
       });
       return idsOf(rows);
     },
-    filterInIndex: filter,
-    sum,
-    sumInIndex: sum,
+    sum: () => totals({ of: ["minutes"], groupBy: ["owner"] }),
+    dashboard: () => totals(DASHBOARD),
+    update: (numbers) =>
+      run(
+        `UPDATE tickets SET doc = new.doc FROM unnest($1::text[], $2::jsonb[]) AS new (id, doc)
+          WHERE tickets.id = new.id`,
+        [numbers.map(idOf), numbers.map(updatedTicketOf)],
+      ),
     get: (id) => run("SELECT doc FROM tickets WHERE id = $1", [id]),
     work: () => workOf(postgres.pid()),
   };
@@ -164,19 +198,38 @@ export async function measureScans(
     await server.load(records);
   }
   const cpu = new Figures(), gets = new Figures(), turns = [...servers];
+  for (const [store, server] of turns) {
+    const before = await server.work();
+    await server.filter();
+    const cpuUs = 1000 * ((await server.work()).cpuMs - before.cpuMs);
+    cpu.add("the server's first scan, once", store, cpuUs / records);
+  }
+  let updates = 0;
+  const update = (server: ScanServer) => {
+    const numbers = new Set<number>();
+    while (numbers.size < Math.min(UPDATES_BETWEEN_SCANS, records)) {
+      numbers.add(hashOf(updates++) % records);
+    }
+    return server.update([...numbers]);
+  };
   for (let round = 0; round <= rounds; round++) {
     console.log(round === 0 ? "warming up" : `round ${round} of ${rounds}`);
     turns.reverse();
     for (const scan of Object.keys(SCANS) as (keyof typeof SCANS)[]) {
       let expected: string[] | undefined;
       for (const [store, server] of turns) {
-        const before = await server.work();
-        let answer: string[] = [];
-        const issue = async () => answer = await server[scan]();
-        const { count } = await closedLoop(issue, { inFlight: 1, forMs });
-        const cpuUs = 1000 * ((await server.work()).cpuMs - before.cpuMs);
+        // This scan isn't measured: it meets all updates since the last turn.
+        const answer = await server[scan]();
         assertEquals(answer.sort(), expected ??= answer, SCANS[scan]);
-        if (round > 0) cpu.add(SCANS[scan], store, cpuUs / count / records);
+        const prepare = () => update(server);
+        if (round === 0) {
+          const count = Math.min(WARM_UP_SCANS_MAX, WARM_UP_RECORDS / records);
+          const both = () => prepare().then(server[scan]);
+          await closedLoop(both, { inFlight: 1, count });
+          continue;
+        }
+        const cpuUs = await cpuUsOf(server[scan], { server, prepare, forMs });
+        cpu.add(SCANS[scan], store, cpuUs / records);
       }
     }
     for (const [store, server] of turns) {
@@ -187,6 +240,24 @@ export async function measureScans(
     }
   }
   return { cpu, gets };
+}
+
+/** The server's CPU time for one scan, without the time of `prepare`, which precedes each scan. */
+async function cpuUsOf(
+  scan: () => Promise<unknown>,
+  { server, prepare, forMs }: {
+    server: ScanServer;
+    prepare: () => Promise<unknown>;
+    forMs: number;
+  },
+): Promise<number> {
+  const start = await server.work();
+  const both = () => prepare().then(scan);
+  const { count } = await closedLoop(both, { inFlight: 1, forMs });
+  const middle = await server.work();
+  await closedLoop(prepare, { inFlight: 1, count });
+  const preparedMs = (await server.work()).cpuMs - middle.cpuMs;
+  return 1000 * (middle.cpuMs - start.cpuMs - preparedMs) / count;
 }
 
 async function measureGets(
