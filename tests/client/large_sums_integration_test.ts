@@ -3,9 +3,7 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { type Client, connect } from "../../client/client.ts";
 import { CommandLine } from "../cli/command_line.ts";
-import { ONE_NODE, TestCluster } from "../harness/cluster.ts";
-import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";
-import { beginWithVersion } from "../harness/old_cluster.ts";
+import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { clientSteps, rejectsWith } from "./helpers.ts";
 
 const LARGEST = BigInt(Number.MAX_SAFE_INTEGER);
@@ -57,12 +55,10 @@ clientSteps("large sums", {
   },
 });
 
-needs(
-  CLUSTER_NEEDS,
+clusterTest(
   "large sums: until the upgrade is finalized, the error says that the key has changed",
-  async () => {
-    using _version = beginWithVersion(15);
-    await using cluster = await TestCluster.start(ONE_NODE);
+  { ...ONE_NODE, hasOldVersion: true },
+  async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 60_000 });
     await kv.put("sum", `${LARGEST}`);
     await rejectsWith("OUTCOME_UNKNOWN", kv.increment("sum"));

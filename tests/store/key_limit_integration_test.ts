@@ -3,6 +3,7 @@
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
+import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { History } from "../../client/history.ts";
 import { LowLevel } from "../../client/low_level.ts";
@@ -48,7 +49,10 @@ async function assertRefusesWrites(kv: Client, key: string): Promise<void> {
 }
 
 async function finalize(cluster: TestCluster): Promise<void> {
-  await new CommandLine(cluster).prints("upgrade finalize", /version 15/);
+  await new CommandLine(cluster).prints(
+    "upgrade finalize",
+    RegExp(`version ${CLUSTER_VERSION_MAX}`),
+  );
 }
 
 clusterTest("key limit: every API has it", ONE_NODE, async (cluster) => {

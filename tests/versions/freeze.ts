@@ -24,6 +24,7 @@ import { FULL_BACKUP } from "../../cluster/backup/request.ts";
 import { saveBackup } from "../../cluster/backup/save.ts";
 import { is, unchecked } from "../../mod.ts";
 import { CommandLine } from "../cli/command_line.ts";
+import { tenantsBeside } from "../client/tenants/other_client.ts";
 import { followInto } from "../cluster/backup/contents.ts";
 import { eventually, ONE_NODE, TestCluster } from "../harness/cluster.ts";
 import { ROOT } from "../harness/needs.ts";
@@ -33,8 +34,8 @@ import {
   type RecordedCall,
   writePacked,
 } from "./frozen.ts";
-import { fillVersion15, upgradeToVersion15 } from "./version_15.ts";
-import { tenantsBeside } from "../client/tenants/other_client.ts";
+import { fillSecured } from "./secured_16.ts";
+import { fillVersion16 } from "./version_16.ts";
 
 const CENTURY_MS = 100 * 365 * 86_400_000;
 const DAY_MS = 86_400_000;
@@ -299,14 +300,26 @@ async function recordCalls(cluster: TestCluster): Promise<RecordedCall[]> {
   });
 }
 
+/**
+ * The node runs in this process, and is idle. So this is what a kill would leave: the last writes
+ * are only in the journal. The reserve has no contents.
+ */
+function packDirectory(cluster: TestCluster, folder: string): void {
+  const { "groups.reserve": _, ...files } = filesIn(cluster.dataDir("node1"));
+  writePacked(`${folder}/directory.json.br`, { files });
+}
+
+async function freezeSecured(folder: string): Promise<void> {
+  Deno.mkdirSync(folder);
+  await using cluster = await TestCluster.start(ONE_NODE);
+  await fillSecured(cluster);
+  packDirectory(cluster, folder);
+}
+
 async function freeze(folder: string): Promise<void> {
   rmSync(folder, { recursive: true, force: true });
   Deno.mkdirSync(folder);
-  await using cluster = await TestCluster.start({
-    ...ONE_NODE,
-    hasOldVersion: true,
-  });
-  await upgradeToVersion15(cluster);
+  await using cluster = await TestCluster.start(ONE_NODE);
   await using client = await connect(cluster.addresses);
   // Holds the leases and locks until all files are written.
   await using stack = new AsyncDisposableStack();
@@ -319,7 +332,7 @@ async function freeze(folder: string): Promise<void> {
     await based.promise;
     await fillCluster(cluster, stack);
     await deleteInBatches(cluster);
-    await fillVersion15(cluster);
+    await fillVersion16(cluster);
   }
   Deno.removeSync(`${folder}/followed/lock`);
   await saveBackup(fetchBackup(client, { request: FULL_BACKUP }), {
@@ -329,14 +342,13 @@ async function freeze(folder: string): Promise<void> {
     `export --file '${folder}/export.jsonl'`,
   );
   assertEquals(code, 0, err);
-  // The node runs in this process, and is idle. So this is what a kill would leave: the last writes
-  // are only in the journal. The reserve has no contents.
-  const { "groups.reserve": _, ...files } = filesIn(cluster.dataDir("node1"));
-  writePacked(`${folder}/directory.json.br`, { files });
+  packDirectory(cluster, folder);
   writePacked(`${folder}/calls.json.br`, await recordCalls(cluster));
 }
 
 const { now } = Date;
 const shiftMs = ORIGIN_MS - now();
 Date.now = () => now() + shiftMs;
-await freeze(`${ROOT}tests/versions/${RELEASE}`);
+const folder = `${ROOT}tests/versions/${RELEASE}`;
+await freeze(folder);
+await freezeSecured(`${folder}/secured`);

@@ -24,6 +24,7 @@ import { LowLevel } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";
 import { BOOKKEEPING } from "../../proto/formats/bookkeeping.ts";
 import { CommandLine } from "../cli/command_line.ts";
+import { rejectsWith } from "../client/helpers.ts";
 import {
   clusterTest,
   eventually,
@@ -37,7 +38,9 @@ import {
   type RecordedCall,
   restartFrom,
 } from "./frozen.ts";
+import { checkSecured } from "./secured_16.ts";
 import { checkVersion15 } from "./version_15.ts";
+import { checkVersion16 } from "./version_16.ts";
 
 /** A folder of `tests/versions/`, with the kinds of state that only some folders have. */
 interface Sample {
@@ -50,12 +53,31 @@ interface Sample {
   readonly hasVersion14?: boolean;
   /** Has the database of `version_15.ts`. */
   readonly hasVersion15?: boolean;
+  /** Has the database of `version_16.ts`, and the directory of `secured_16.ts`. */
+  readonly hasVersion16?: boolean;
+  /**
+   * Has the calls of its client library. Nodes serve only this release's and the previous one's.
+   */
+  readonly hasCalls?: boolean;
 }
 
 const RELEASES: readonly Sample[] = [
   { folder: "0.3.0" },
   { folder: "0.4.0", hasDeletes: true, hasVersion14: true },
-  { folder: "0.5.0", hasDeletes: true, hasVersion14: true, hasVersion15: true },
+  {
+    folder: "0.5.0",
+    hasDeletes: true,
+    hasVersion14: true,
+    hasVersion15: true,
+    hasCalls: true,
+  },
+  {
+    folder: "0.6.0",
+    hasDeletes: true,
+    hasVersion14: true,
+    hasVersion16: true,
+    hasCalls: true,
+  },
 ];
 
 /**
@@ -159,6 +181,7 @@ async function checkState(cluster: TestCluster, sample: Sample): Promise<void> {
   if (sample.hasVersion14) await checkVersion14(root, events);
   if (sample.hasDeletes) await checkDeletes(cluster);
   if (sample.hasVersion15) await checkVersion15(cluster);
+  if (sample.hasVersion16) await checkVersion16(cluster);
   const declared = await events.tenants.indexes.list();
   assertEquals(declared.map(({ name }) => name), ["email"]);
   const welcomes = events.tenants.queue("welcome").of("ann");
@@ -170,9 +193,9 @@ async function checkState(cluster: TestCluster, sample: Sample): Promise<void> {
   ) => error);
   assertEquals(refusal.code, "CROSS_SHARD");
 
-  const [, { shards, quota, shardsMax } = {}] =
-    (await root.databases.list()).databases;
-  assertEquals([shards?.length, quota?.keys, shardsMax], [3, 10_000, 8]);
+  const { shards, quota, shardsMax } = (await root.databases.list()).databases
+    .find(({ name }) => name === "events")!;
+  assertEquals([shards.length, quota.keys, shardsMax], [3, 10_000, 8]);
   const ann = (await new Users(root).list()).users.find(({ name }) =>
     name === "ann"
   );
@@ -283,9 +306,26 @@ async function checkReplayed(cluster: TestCluster): Promise<void> {
   ]);
   assertEquals(await kv.getMany(["late", "user/2"]), [null, null]);
   assertEquals((await kv.queue("new").get("job"))?.priority, 3);
-  // The history from before the splits is there, too.
-  const { createRevision: revision } = (await kv.get("key"))!;
-  assertEquals((await kv.get("key", { revision }))?.text(), "old");
+}
+
+/** A data directory also has the history from before the splits. */
+async function checkHistory(cluster: TestCluster): Promise<void> {
+  await using events = await connect(cluster.addresses, EVENTS);
+  const { createRevision: revision } = (await events.get("bob/key"))!;
+  assertEquals((await events.get("bob/key", { revision }))?.text(), "old");
+}
+
+/** An index from before cluster version 15 gets the doubts of the records that it has already. */
+async function checkGetsDoubts(cluster: TestCluster): Promise<void> {
+  await using kv = await connect(cluster.addresses, PATIENT);
+  const byEmail = (upgrade: (old: { email: string }) => object) =>
+    kv.collection("ann/user/", undefined, {
+      upgrades: [upgrade],
+      indexes: { email: { unique: true } },
+    }).by("email");
+  const changing = byEmail(({ email }) => ({ email: email.toUpperCase() }));
+  await rejectsWith("INDEX_STALE", changing.count());
+  assertEquals(await byEmail((old) => old).count(), 1);
 }
 
 for (const sample of [...RELEASES, ...COMMITS]) {
@@ -308,17 +348,31 @@ for (const sample of [...RELEASES, ...COMMITS]) {
 for (const sample of RELEASES) {
   const release = sample.folder;
   clusterTest(
-    `versions: a node starts from a directory of ${release}, and serves its client library`,
+    `versions: a node starts from a directory of ${release}`,
     ONE_NODE,
     async (cluster) => {
       await restartFrom(release, cluster);
       const { clusterVersion } = await cluster.status("node1");
       assertGreaterOrEqual(clusterVersion, CLUSTER_VERSION_SERVED);
       await checkState(cluster, sample);
+      await checkHistory(cluster);
+      if (release === "0.4.0") await checkGetsDoubts(cluster);
+      if (!sample.hasCalls) return;
       await replayCalls(cluster, callsOf(sample));
       await checkReplayed(cluster);
     },
   );
+
+  if (sample.hasVersion16) {
+    clusterTest(
+      `versions: a node starts from a directory of ${release} with authentication`,
+      ONE_NODE,
+      async (cluster) => {
+        await restartFrom(`${release}/secured`, cluster);
+        await checkSecured(cluster);
+      },
+    );
+  }
 
   clusterTest(
     `versions: an export of ${release} is imported`,
@@ -336,6 +390,7 @@ for (const sample of RELEASES) {
     },
   );
 
+  if (!sample.hasCalls) continue;
   needs(
     CLUSTER_NEEDS,
     `versions: kvstore.proto reads the messages of ${release} as that release did`,

@@ -128,11 +128,11 @@ clusterTest(
     await cli.prints(`backup '${before}'`);
     await cli.prints("upgrade finalize");
     await cli.prints(`backup '${after}'`);
-    // dkv 0.4.0 reads backups up to format 5.
+    // dkv 0.5.0 reads backups up to format 6.
     assertEquals([
       (await headerOf(before)).format,
       (await headerOf(after)).format,
-    ], [5, 6]);
+    ], [6, 7]);
 
     await using other = await TestCluster.start(OLD_NODE);
     const otherCli = new CommandLine(other);

@@ -5,25 +5,85 @@
  * @module
  */
 
-import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
+import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
 import { CLUSTER_VERSION_SERVED } from "../../../base/version.ts";
 import type { Client } from "../../../client/client.ts";
-import type { Site } from "./site.ts";
-
-const DAY_MS = 86_400_000;
+import { History } from "../../../client/history.ts";
+import type { Release, Site } from "./site.ts";
 
 /** Each of these must be refused until the upgrade is final, and checks its result after that. */
 const FEATURES: Record<string, (kv: Client) => Promise<void>> = {
-  async "a promoted job"(kv) {
-    const queue = kv.queue("promoted");
-    const id = await queue.enqueue("", { delayMs: DAY_MS });
-    try {
-      assertEquals(await queue.promote(id), 1);
-      assertEquals((await queue.get(id))?.state, "ready");
-    } finally {
-      await queue.cancel(id);
-    }
+  async "an index of words"(kv) {
+    const tickets = kv.collection(
+      "ticket/",
+      z.object({ subject: z.string() }),
+      {
+        indexes: { text: { words: ["subject"] } },
+      },
+    );
+    await tickets.put("1", { subject: "The café is closed" });
+    assertEquals(await tickets.by("text").count({ search: "cafe" }), 1);
+  },
+};
+
+/**
+ * A write that the upgrade changes, with its outcome until the upgrade is final, and after that.
+ */
+interface Rule {
+  write(kv: Client): Promise<unknown>;
+  readonly outcomes: Record<Release, string>;
+}
+
+const RULES: Record<string, Rule> = {
+  "a sum beyond 2^53": {
+    async write(kv) {
+      await kv.put("sum", `${Number.MAX_SAFE_INTEGER}`);
+      await kv.atomic().increment("sum").commit();
+    },
+    outcomes: { old: "stored", new: "VALUE_INVALID" },
+  },
+
+  "the revert of an erase": {
+    async write(kv) {
+      const name = crypto.randomUUID(), tenant = kv.tenants.of(name);
+      const { revision: since } = await tenant.put("plan", "free");
+      await kv.tenants.erase(name);
+      try {
+        await new History(tenant).revert({ prefix: "", since });
+      } finally {
+        // This must work through a node of either release.
+        await kv.tenants.reopen(name);
+        await tenant.put("plan", "free");
+      }
+    },
+    outcomes: { old: "stored", new: "TENANT_ERASED" },
+  },
+
+  "a commit after its index has become stale": {
+    async write(kv) {
+      const Plan = z.object({ plan: z.string().default("free") });
+      // With an upgrade, the client also stores a mark, which only version 16 knows as proved.
+      const plans = kv.collection("plan/", Plan, {
+        upgrades: [(old: object) => old],
+        indexes: { plan: {} },
+      });
+      await kv.deleteRange({ prefix: "plan/" });
+      await kv.put("plan/old", '{"plan":"paid"}');
+      await plans.ready();
+      await kv.transaction(async (tx) => {
+        const count = await plans.in(tx).by("plan").count({ equals: "free" });
+        await kv.outsideTransaction(() => kv.put("plan/stale", "{}"));
+        tx.put("free-plans", `${count}`);
+      });
+    },
+    outcomes: { old: "stored", new: "INDEX_STALE" },
   },
 };
 
@@ -44,33 +104,32 @@ export async function checkOldRules(site: Site, nodeId: string): Promise<void> {
   for (const [name, use] of Object.entries(FEATURES)) {
     const what = `${name}, through ${node}`;
     const error = await assertRejects(() => use(kv), DkvError, "", what);
+    assert(error.noEffect, `${what}: ${error.message}`);
+    // A node of the last release takes the request for a mistake.
+    if (site.releaseOf(nodeId) === "old") continue;
     assertEquals(error.code, "UPGRADE_REQUIRED", `${what}: ${error.message}`);
     assertStringIncludes(error.message, "dkv upgrade finalize");
   }
-  assertEquals(await putAfterErase(kv), "stored", node);
+  await checkRules(kv, { release: "old", node });
 }
 
 /** Checks through one node that the rules of the new cluster version are in force. */
 export async function checkNewRules(site: Site, nodeId: string): Promise<void> {
   await using kv = await site.connectTo(nodeId);
   for (const use of Object.values(FEATURES)) await use(kv);
-  assertEquals(await putAfterErase(kv), "TENANT_ERASED", nodeId);
+  await checkRules(kv, { release: "new", node: nodeId });
 }
 
-/**
- * Erases a new tenant. Returns the code of the error with which it then refuses a key, if any.
- * Also checks that the name can be reopened, which must work through a node of either release.
- */
-async function putAfterErase(kv: Client): Promise<string> {
-  const name = crypto.randomUUID();
-  const put = () => kv.tenants.of(name).put("plan", "free");
-  await put();
-  await kv.tenants.erase(name);
-  const outcome = await put().then(
-    () => "stored",
-    (error: DkvError) => error.code,
-  );
-  await kv.tenants.reopen(name);
-  await put();
-  return outcome;
+/** Checks that each write ends as the rules of a release say. */
+async function checkRules(
+  kv: Client,
+  { release, node }: { release: Release; node: string },
+): Promise<void> {
+  for (const [name, { write, outcomes }] of Object.entries(RULES)) {
+    const outcome = await write(kv).then(
+      () => "stored",
+      (error) => error instanceof DkvError ? error.code : Promise.reject(error),
+    );
+    assertEquals(outcome, outcomes[release], `${name}, through ${node}`);
+  }
 }
