@@ -2,26 +2,47 @@
  * The dialog in which a user confirms a change. It always shows the `dkv` command that does the
  * same.
  *
+ * A dialog never ends in silence. Once its work has begun, nothing closes it: Cancel and Escape ask
+ * the work to stop, and the dialog then says what was done, what wasn't, and the way back. A plain
+ * success closes the dialog, and leaves a notice.
+ *
  * @module
  */
 
 import { type ComponentChildren, createContext, h, type VNode } from "preact";
-import { useContext, useLayoutEffect, useRef, useState } from "preact/hooks";
+import {
+  useContext,
+  useEffect,
+  useLayoutEffect,
+  useRef,
+  useState,
+} from "preact/hooks";
+import { DkvError } from "../base/errors.ts";
 import { ROOT_ROLE } from "../proto/formats/roles.ts";
+import { useLeaveWarning } from "./navigation.ts";
+import { type Answers, type FormQuestion, questionField } from "./questions.ts";
 import { isAllowed, type Need, type Roles } from "./rights.ts";
-import { focus, labeled, note, reload, tags, useAttempt } from "./view.ts";
+import { focus, note, reload, tags, useAttempt } from "./view.ts";
 
-const { button, code, dialog, div, form, h2, input, p, select, span } = tags;
+const { button, code, dialog, div, form, h2, p, span } = tags;
 
-/** Returns what the user has entered for a question, by the question's name. */
-export type Answers = (name: string) => string;
+/** How far an action of many steps has come. */
+export interface Progress {
+  /** Such as `3 keys deleted`. */
+  readonly done: string;
+  /** How to take these steps back. Unless `isExact`, one more step may have had an effect. */
+  wayBack(isExact: boolean): ComponentChildren;
+}
 
-export interface FormQuestion {
-  readonly name: string;
-  /** The kind of field. An array makes a list of these choices. Default: one line of text. */
-  readonly kind?: "number" | "password" | "lines" | readonly string[];
-  readonly value?: string;
-  readonly isOptional?: true;
+/** What an action gets while it runs. An action of one write needs neither member. */
+export interface Work {
+  /**
+   * Call it at the start and after each step. It throws once the user has cancelled, so the work
+   * ends between two steps, where its numbers are exact.
+   */
+  report(progress: Progress): void;
+  /** Aborted when the user cancels; after a `report`, only if the next one takes too long. */
+  readonly signal: AbortSignal;
 }
 
 export interface Action {
@@ -35,6 +56,8 @@ export interface Action {
   /** The user must type this to confirm. */
   readonly confirmation?: string;
   readonly questions?: readonly FormQuestion[];
+  /** How to take the change back, or that nothing can. It is shown if `run` shows nothing. */
+  readonly wayBack?: ComponentChildren;
   /**
    * The `dkv` command that does the same. For a required question without an answer, `answers`
    * returns a placeholder such as `NAME`.
@@ -42,12 +65,9 @@ export interface Action {
   command(answers: Answers): string;
   /**
    * Makes the change. If it resolves with something to show, the dialog stays open and shows that;
-   * otherwise it closes. `signal` is aborted when the dialog closes.
+   * otherwise it closes.
    */
-  run(
-    answers: Answers,
-    context: { signal: AbortSignal; report: (progress: string) => void },
-  ): Promise<ComponentChildren | void>;
+  run(answers: Answers, work: Work): Promise<ComponentChildren | void>;
 }
 
 /**
@@ -58,6 +78,9 @@ export const UNTYPABLE = "\0";
 
 /** Linux refuses a longer argument, and a command that long is of no use in a script. */
 const COMMAND_BYTES_MAX = 128_000;
+/** How long cancelled work may take to finish its step. Without a network, it never would. */
+const STEP_MS_MAX = 10_000;
+const NOTICE_MS = 10_000;
 
 /**
  * The roles of the user; none while they are loaded. Null if they are unknown, as without
@@ -105,53 +128,161 @@ export function commandLine(command: string): VNode {
   );
 }
 
-/** The place where the dialog of any {@linkcode actionButton} appears. Render it once per page. */
-export function Dialog(): ComponentChildren {
+/**
+ * The place where the dialog of any {@linkcode actionButton} appears. Render it once per page. A
+ * dialog belongs to the view that has opened it, so another `view` closes it, unless it is working.
+ */
+export function Dialog({ view }: { view: string }): ComponentChildren {
   const [action, setAction] = useState<Action | null>(null);
-  open = setAction;
-  return action && h(OpenDialog, { action, onClosed: () => setAction(null) });
+  const [finished, setFinished] = useState<Action | null>(null);
+  open = (action) => (setFinished(null), setAction(action));
+  useEffect(() => {
+    const timer = setTimeout(() => setFinished(null), NOTICE_MS);
+    return () => clearTimeout(timer);
+  }, [finished]);
+  if (action === null) {
+    return finished &&
+      div({ class: "notice", role: "status" }, doneView(finished));
+  }
+  const onClosed = (isDone: boolean) => {
+    setFinished(isDone ? action : null);
+    setAction(null);
+  };
+  return h(OpenDialog, { action, view, onClosed });
 }
 
-function OpenDialog(
-  { action, onClosed }: { action: Action; onClosed: () => void },
-): VNode {
+interface OpenDialogProps {
+  readonly action: Action;
+  readonly view: string;
+  /** `isDone` is true after a success that the dialog hasn't shown. */
+  onClosed(isDone: boolean): void;
+}
+
+function OpenDialog({ action, view, onClosed }: OpenDialogProps): VNode {
   const [result, show] = useState<ComponentChildren>(undefined);
+  const [status, setStatus] = useState("");
   const element = useRef<HTMLDialogElement>(null);
-  const [stop] = useState(() => new AbortController());
+  /** Cancels the work; null unless the action is running. */
+  const running = useRef<AbortController | null>(null);
+  const close = (returnValue = "") => element.current?.close(returnValue);
   useLayoutEffect(() => {
     element.current!.showModal();
-    return () => stop.abort();
+    return () => running.current?.abort();
   }, []);
-  const onDone = (result: ComponentChildren | void) =>
-    result ? show(result) : element.current?.close();
+  const firstView = useRef(view);
+  useLayoutEffect(() => {
+    if (view !== firstView.current && running.current === null) close();
+  }, [view]);
+  const run = async (answers: Answers) => {
+    const { signal: cancelled } = running.current = new AbortController();
+    setStatus("Working…");
+    const onProgress = (done: string) => setStatus(`${done}…`);
+    const result = await outcomeOf(action, { answers, cancelled, onProgress })
+      .finally(() => (running.current = null, reload()));
+    if (result) show(result);
+    else close("done");
+  };
+  const onCancel = (event: Event) => {
+    event.preventDefault();
+    if (running.current === null) return close();
+    running.current.abort();
+    setStatus("Stopping…");
+  };
+  // Browsers close a dialog at a second Escape, even if the page objects.
+  const onClose = () =>
+    running.current === null
+      ? onClosed(element.current!.returnValue === "done")
+      : (running.current.abort(), element.current!.showModal());
   // Otherwise, the dialog would stay in front of the page to which a link in its result leads.
   const onClick = ({ target }: MouseEvent) => {
-    if ((target as Element).closest("a") !== null) onDone();
+    if ((target as Element).closest("a") !== null) close();
   };
-  const closer = button({ onClick: () => onDone(), ref: focus }, "Close");
+  const closer = button({ onClick: () => close(), ref: focus }, "Close");
   return dialog(
-    { ref: element, onClose: onClosed, "aria-label": action.title },
+    { ref: element, onCancel, onClose, "aria-label": action.title },
     h2(null, action.title),
     result
       ? [
         div({ role: "status", onClick }, result),
         div({ class: "buttons" }, closer),
       ]
-      : h(Questions, { action, signal: stop.signal, onDone }),
+      : h(Questions, { action, status, run, onCancel }),
   );
+}
+
+interface Running {
+  readonly answers: Answers;
+  /** Aborted when the user cancels. */
+  readonly cancelled: AbortSignal;
+  onProgress(done: string): void;
+}
+
+/**
+ * Runs an action, and resolves with what the dialog must show; with nothing after a plain success.
+ * Rejects if the error says all, so that the user can correct the answers.
+ */
+async function outcomeOf(
+  action: Action,
+  { answers, cancelled, onProgress }: Running,
+): Promise<ComponentChildren | void> {
+  let progress = null as Progress | null;
+  const abort = new AbortController();
+  const { signal } = abort;
+  cancelled.addEventListener("abort", () => {
+    const reason = new Error("you have cancelled it");
+    setTimeout(() => abort.abort(reason), progress ? STEP_MS_MAX : 0);
+  });
+  const report = (next: Progress) => {
+    progress = next;
+    cancelled.throwIfAborted();
+    onProgress(next.done);
+  };
+  try {
+    const result = await action.run(answers, { report, signal });
+    if (!cancelled.aborted) return result;
+    return [p(null, "It was too late to cancel."), result || doneView(action)];
+  } catch (error) {
+    if (progress !== null && isCausedBy(error, cancelled)) {
+      const text = `Stopped: ${progress.done}. The rest was not done.`;
+      return [p(null, text), progress.wayBack(true)];
+    }
+    const isPartial = progress !== null && error instanceof DkvError &&
+      !error.noEffect;
+    if (!isPartial && !isCausedBy(error, signal)) throw error;
+    const text = progress === null
+      ? "Stopped before the end. A part may have been done, and the page shows what is left."
+      : `Interrupted: at least ${progress.done}. The rest may not have been done.`;
+    return [
+      p(null, text),
+      error instanceof DkvError && note(error.message),
+      progress === null ? p(null, action.wayBack) : progress.wayBack(false),
+    ];
+  }
+}
+
+/** True if an error is the reason of an aborted signal, or has that reason as its cause. */
+function isCausedBy(error: unknown, signal: AbortSignal): boolean {
+  return signal.aborted && (error === signal.reason ||
+    (error instanceof Error && isCausedBy(error.cause, signal)));
+}
+
+function doneView({ title, wayBack }: Action): VNode {
+  return p(null, `Done: ${title}. `, wayBack);
 }
 
 interface QuestionsProps {
   readonly action: Action;
-  readonly signal: AbortSignal;
-  /** Gets the result of the action; nothing if the user has cancelled. */
-  onDone(result: ComponentChildren | void): void;
+  /** What the running action is doing. */
+  readonly status: string;
+  run(answers: Answers): Promise<void>;
+  onCancel(event: Event): void;
 }
 
-function Questions({ action, signal, onDone }: QuestionsProps): VNode {
+function Questions({ action, status, run, onCancel }: QuestionsProps): VNode {
   const [answers, setAnswers] = useState<Record<string, string>>({});
-  const [progress, report] = useState("");
   const { handler, alert, isBusy } = useAttempt();
+  // The work runs in this page, and would end midway with it.
+  useLeaveWarning(isBusy);
   const { about, verb, confirmation = "", isDestructive } = action;
   const typed = `Type ${confirmation} to confirm`;
   const questions: FormQuestion[] = [
@@ -168,54 +299,22 @@ function Questions({ action, signal, onDone }: QuestionsProps): VNode {
     answer(name) || questionOf(name)?.isOptional
       ? answer(name)
       : name.toUpperCase().replaceAll(" ", "_");
-  const onSubmit = handler(() => {
-    report("Working…");
-    return action.run(answer, { signal, report }).finally(reload).then(onDone);
-  });
   const onText = (name: string) => (text: string) =>
     setAnswers((all) => ({ ...all, [name]: text }));
   const disabled = isBusy || answer(typed) !== confirmation;
   return form(
-    { onSubmit },
+    { onSubmit: handler(() => run(answer)) },
     about && p(null, about),
     questions.map((question) =>
-      field(question, answer(question.name), onText(question.name))
+      questionField(question, answer(question.name), onText(question.name))
     ),
     commandLine(action.command(shown)),
     alert,
     div(
       { class: "buttons" },
-      span({ class: "note", role: "status" }, isBusy && progress),
-      button({ type: "button", onClick: () => onDone() }, "Cancel"),
+      span({ class: "note", role: "status" }, isBusy && status),
+      button({ type: "button", onClick: onCancel }, "Cancel"),
       button({ class: isDestructive ? "danger" : "primary", disabled }, verb),
     ),
-  );
-}
-
-const INPUT_ATTRIBUTES = {
-  text: { type: "text", autocomplete: "off" },
-  number: { type: "number", autocomplete: "off", min: 1 },
-  password: { type: "password", autocomplete: "new-password" },
-} as const;
-
-function field(
-  { name, kind, isOptional }: FormQuestion,
-  value: string,
-  onText: (text: string) => void,
-): VNode {
-  const onInput = ({ target }: Event) =>
-    onText((target as HTMLInputElement).value);
-  const shared = { value, onInput, required: !isOptional };
-  return labeled(
-    isOptional ? `${name} (optional)` : name,
-    typeof kind === "object"
-      ? select(shared, kind.map((value) => tags.option({ value }, value)))
-      : kind === "lines"
-      ? tags.textarea({ ...shared, rows: 6, spellcheck: false })
-      : input({
-        ...shared,
-        ...INPUT_ATTRIBUTES[kind ?? "text"],
-        spellcheck: false,
-      }),
   );
 }

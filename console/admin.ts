@@ -5,6 +5,7 @@
  */
 
 import type { ComponentChildren, VNode } from "preact";
+import { useContext } from "preact/hooks";
 import { prefixEnd, toLatin1 } from "../base/encoding/latin1.ts";
 import { counted, formatCount } from "../base/encoding/text.ts";
 import { Admin } from "../client/admin.ts";
@@ -16,12 +17,13 @@ import type {
 import { replicasText } from "../client/admin/replica_advice.ts";
 import { type Permission, type UserList, Users } from "../client/users.ts";
 import { BACKUP_ROLE, BUILT_IN_ROLES } from "../proto/formats/roles.ts";
-import { type Action, actionButton, commandLine } from "./action.ts";
+import { type Action, actionButton, commandLine, UserRoles } from "./action.ts";
 import { keysIn, node } from "./api.ts";
 import { commandText, lineOf, quoted } from "./display.ts";
 import { bytesOf, capitalized, durationText, sizeText } from "./units.ts";
 import { href } from "./location.ts";
 import { leaderOf, nodeTable, POLL, pollMembers } from "./overview.ts";
+import { mayReadAll, type Roles } from "./rights.ts";
 import {
   ACTIONS_COLUMN,
   badge,
@@ -48,7 +50,9 @@ export function Administration(
   const users = useLoad(
     async (signal) => new Users(await node.client(), { signal }).list(),
     [],
+    POLL,
   );
+  const roles = useContext(UserRoles);
   const adder = (action: Action) => actionButton(action.title, action, "");
   const about =
     "A backup is one file with all databases, users and roles. You can load it into any cluster with dkv restore.";
@@ -56,7 +60,7 @@ export function Administration(
     card(
       "Databases",
       adder(CREATE_DATABASE),
-      databaseTable(databases),
+      databaseTable(databases, roles),
       databases.flatMap(splitAdviceOf),
     ),
     card("Members", adder(ADD_MEMBER), when(members, memberTable)),
@@ -81,7 +85,7 @@ async function withUsers(change: (users: Users) => Promise<void>) {
 }
 
 async function clusterAdmin(): Promise<Admin> {
-  return new Admin(await node.client("default"));
+  return new Admin(await node.client());
 }
 
 // ------------------------------------------------------------------ databases
@@ -158,6 +162,8 @@ function splitAction({ name, shards }: DatabaseInfo, shard?: number): Action {
     about: `${name} has ${
       counted(shards.length, "shard")
     }. Programs can keep using the database during the split. You can't merge the shards again later.`,
+    wayBack:
+      "A split that has begun goes on, and shards can't be merged again.",
     questions: isOneShard ? [] : [{ name: ALL_SHARDS, kind: "number", value }],
     command: (answer) =>
       commandText(
@@ -188,16 +194,25 @@ function splitAdviceOf(database: DatabaseInfo): VNode[] {
   });
 }
 
-function databaseTable(databases: readonly DatabaseInfo[]): VNode {
+function quotaText({ quota, isSharded }: DatabaseInfo): string {
+  const each = isSharded ? " per shard" : "";
+  return [
+    quota.bytes && sizeText(quota.bytes) + each,
+    quota.keys && counted(quota.keys, "key") + each,
+    quota.requestsPerSecond &&
+    `${formatCount(quota.requestsPerSecond)} requests/s per node`,
+  ].filter(Boolean).join(", ") || "none";
+}
+
+function databaseTable(
+  databases: readonly DatabaseInfo[],
+  roles: Roles | null,
+): VNode {
   const rows = databases.map((database) => {
-    const { name, shards, quota, history } = database;
+    const { name, shards, history } = database;
+    // For any other user, the nodes report 0.
+    const mayCount = roles === null || mayReadAll(roles, name);
     const size = sizeText(shards.reduce((sum, { bytes }) => sum + bytes, 0));
-    const limits = [
-      quota.bytes && sizeText(quota.bytes),
-      quota.keys && counted(quota.keys, "key"),
-      quota.requestsPerSecond &&
-      `${formatCount(quota.requestsPerSecond)} requests/s`,
-    ];
     const remove: Action = {
       title: `Delete the database ${name}`,
       verb: "Delete",
@@ -205,6 +220,7 @@ function databaseTable(databases: readonly DatabaseInfo[]): VNode {
         `This removes all keys of ${name} (${size}) and their history. Only a backup can bring them back.`,
       isDestructive: true,
       confirmation: name,
+      wayBack: "All its keys are gone, and only a backup can bring them back.",
       command: () => commandText("database del", [name], { yes: true }),
       run: () => withDatabases((all) => all.delete(name)),
     };
@@ -215,13 +231,13 @@ function databaseTable(databases: readonly DatabaseInfo[]): VNode {
         Math.max(1, shards.length),
       ],
       shards.length === 0 ? "all nodes" : replicasText(database),
-      formatCount(database.keys),
-      formatCount(database.messages),
-      shards.length > 0 ? size : "–",
+      mayCount ? formatCount(database.keys) : "–",
+      mayCount ? formatCount(database.messages) : "–",
+      mayCount && shards.length > 0 ? size : "–",
       history
         ? `${durationText(history.reachMs)}, ${sizeText(history.bytes)}`
         : "–",
-      limits.filter(Boolean).join(", ") || "none",
+      quotaText(database),
       [
         actionButton("Quota", quotaAction(database)),
         database.isSharded && actionButton("Split", splitAction(database)),
@@ -269,7 +285,7 @@ const ADD_MEMBER: Action = {
 };
 
 function memberActions(
-  { nodeId, isRunning }: MemberCondition,
+  { nodeId, isRunning, isVoter }: MemberCondition,
   { rows, drainingNodes }: {
     rows: readonly NodeRow[];
     drainingNodes: readonly string[];
@@ -303,12 +319,15 @@ function memberActions(
       `The cluster loses ${nodeId} and its copies of the databases. If the node is still running, drain it first, or use the command below, which drains it for you. If ${nodeId} serves this console, the page stops working, and may not show whether the removal has succeeded.`,
     isDestructive: true,
     confirmation: nodeId,
+    wayBack:
+      "To get the node back, add it again, and start it without its data.",
     command: () => commandText("member remove", [nodeId]),
     run: async () => (await clusterAdmin()).removeMember(nodeId),
   };
   return [
     isDraining && badge("draining", "warn"),
-    isRunning && nodeId !== leaderOf(rows) && actionButton("Make leader", lead),
+    isRunning && isVoter && nodeId !== leaderOf(rows) &&
+    actionButton("Make leader", lead),
     actionButton(verb, drain),
     actionButton("Remove", remove),
   ];
@@ -412,7 +431,7 @@ function grantAction(role: string, databases: readonly DatabaseInfo[]): Action {
     questions: [
       { name: "Access", kind: Object.values(ACCESS_WORDS) },
       { name: "Database", kind: databases.map(({ name }) => name) },
-      { name: "Prefix of the keys", isOptional: true },
+      { name: "Prefix of the keys", isOptional: true, ifEmpty: "all keys" },
     ],
     command: (answer) =>
       commandText("role grant", [role, answer("Access")], {
@@ -437,11 +456,17 @@ function permissionLine(role: string, permission: Permission): VNode {
   const start = toLatin1(permission.start);
   const end = permission.end ? toLatin1(permission.end) : "";
   const [from, to] = [lineOf(start), lineOf(end)];
-  const [text, keys] = end === prefixEnd(start)
+  const [bounds, keys] = end === prefixEnd(start)
     ? [`${from}…`, { prefix: from }]
     : end === `${start}\0`
     ? [from, { key: from }]
-    : [`${from} to ${to}`, { from: from || false, to: to || false }];
+    : [`${from} to ${to || "the end"}`, {
+      from: from || false,
+      to: to || false,
+    }];
+  // No key is empty, so etcd's permission for all keys begins at "\0".
+  const isAll = end === "" && start <= "\0";
+  const text = isAll ? "all keys" : bounds;
   const revoke = actionButton("Revoke", {
     title: `Revoke a permission from ${role}`,
     verb: "Revoke",
@@ -455,7 +480,13 @@ function permissionLine(role: string, permission: Permission): VNode {
       ),
   });
   const place = database === "default" ? " " : ` in ${database} `;
-  return div(null, `${ACCESS_WORDS[access]} `, code(null, text), place, revoke);
+  return div(
+    null,
+    `${ACCESS_WORDS[access]} `,
+    isAll ? text : code(null, text),
+    place,
+    revoke,
+  );
 }
 
 function roleTable(
@@ -488,9 +519,11 @@ const BACKUP: Action = {
     // fit in memory.
     const parts: Blob[] = [];
     let bytes = 0;
+    const wayBack = () => p(null, "No file was saved.");
+    report({ done: "0 B received", wayBack });
     for await (const data of (await clusterAdmin()).backup({ signal })) {
       parts.push(new Blob([data.slice()]));
-      report(sizeText(bytes += data.length));
+      report({ done: `${sizeText(bytes += data.length)} received`, wayBack });
     }
     const name = `dkv-${new Date().toJSON().replace(/[-:]|\.\d+/g, "")}.backup`;
     download(name, parts);

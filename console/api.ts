@@ -30,7 +30,7 @@ export interface Range {
  * The base URL for calls. It is relative to the page, because a proxy may serve the console below a
  * path.
  */
-const url = new URL(".", location.href).href.slice(0, -1);
+export const url = new URL(".", location.href).href.slice(0, -1);
 
 export const node = new SingleNode(url, session.token);
 

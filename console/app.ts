@@ -24,6 +24,7 @@ import { mayLeave, usePlace } from "./navigation.ts";
 import { Overview, statusOf } from "./overview.ts";
 import type { Roles } from "./rights.ts";
 import { session } from "./session.ts";
+import { SignOut } from "./sign_out.ts";
 import { timeText } from "./units.ts";
 import {
   empty,
@@ -93,7 +94,7 @@ function App(): VNode {
   const place = usePlace();
   // The overview has no buttons, and shouldn't download the code for users.
   const roles = useRoles({ isNeeded: place.page !== "" });
-  const status = useLoad((signal) => statusOf({ signal }), [], STATUS_POLL);
+  const status = useLoad(ownStatus, [], STATUS_POLL);
   const list = useLoad((signal) => node.databases.list({ signal }), [], {
     everyMs: 5000,
   });
@@ -108,9 +109,27 @@ function App(): VNode {
     : h(Content, { key: place.page, ...place, status, list });
   const bar = topBar(needsLogin ? null : place.page, nodeId);
   const page = h(UserRoles.Provider, { value: roles }, content);
-  // A new key closes the dialog, which belongs to the view that has opened it.
-  const dialog = h(Dialog, { key: JSON.stringify([place, needsLogin]) });
+  const dialog = h(Dialog, { view: JSON.stringify([place, needsLogin]) });
   return div(null, bar, main(null, page), dialog);
+}
+
+/** The status of the node that has served the console, with the user's own database. */
+interface OwnStatus extends NodeStatus {
+  /** Null if that database has been deleted. */
+  readonly home: string | null;
+}
+
+async function ownStatus(signal: AbortSignal): Promise<OwnStatus> {
+  try {
+    const status = await statusOf({ signal });
+    return { ...status, home: status.database || DEFAULT.name };
+  } catch (error) {
+    if (!hasCode(error, "DATABASE_NOT_FOUND")) throw error;
+    return {
+      ...await statusOf({ signal, database: DEFAULT.name }),
+      home: null,
+    };
+  }
 }
 
 /** See {@linkcode UserRoles}. */
@@ -126,8 +145,7 @@ function useRoles({ isNeeded }: { isNeeded: boolean }): Roles | null {
 }
 
 interface ContentProps extends ConsolePlace {
-  /** The status of the node that has served the console. */
-  readonly status: Loaded<NodeStatus>;
+  readonly status: Loaded<OwnStatus>;
   readonly list: Loaded<DatabaseList>;
 }
 
@@ -135,10 +153,12 @@ function Content(
   { page, parameters, status, list }: ContentProps,
 ): ComponentChildren {
   const view = useLoad(() => loadPage(page), []);
-  const { notReady = "", database: own } = status.data ?? {};
-  const name = parameters["database"] ?? (own || DEFAULT.name);
+  const { notReady = "", home = DEFAULT.name } = status.data ?? {};
   // A node lists the databases only while it reaches a majority.
   const { databases: listed = [DEFAULT], drainingNodes = [] } = list.data ?? {};
+  // Every user's list has `default`, and the others only if the user has a permission there.
+  const other = listed.find(({ name }) => name !== DEFAULT.name) ?? DEFAULT;
+  const name = parameters["database"] ?? home ?? other.name;
   const doubt = doubtOf(status, list);
   const databases = doubt ? listed.map(withoutLeaders) : listed;
   const banner = doubt && p({ class: "banner doubt", role: "alert" }, doubt);
@@ -204,10 +224,10 @@ function topBar(current: string | null, nodeId: string): VNode {
   const links = [...TITLES].map(([page, title]) =>
     a({ href: href(page), "aria-current": page === current && "page" }, title)
   );
-  const signOut = () => {
+  const onClick = () => {
     if (!mayLeave()) return;
     session.end();
-    restart();
+    signOut(session.token);
   };
   const icon = img({ src: "static/icon.svg", alt: "", width: 22, height: 22 });
   return header(
@@ -218,7 +238,7 @@ function topBar(current: string | null, nodeId: string): VNode {
       { class: "who" },
       nodeId && span({ class: "note" }, `on ${nodeId}`),
       current !== null && session.user &&
-        quietButton(`Sign out ${session.user}`, signOut),
+        quietButton(`Sign out ${session.user}`, onClick),
     ),
   );
 }
@@ -259,6 +279,13 @@ function restart(): void {
   location.reload();
 }
 
+/** Replaces the page at once, and makes the nodes refuse a token that this tab has given up. */
+function signOut(token: string): void {
+  if (token === "") restart();
+  else render(h(SignOut, { token, onDone: restart }), root);
+}
+
 const root = document.body.appendChild(document.createElement("div"));
-render(h(App, null), root);
-session.onOutdated(restart);
+if (session.endedToken === "") render(h(App, null), root);
+else signOut(session.endedToken);
+session.onOutdated(() => signOut(session.token));

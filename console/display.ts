@@ -11,11 +11,20 @@ import {
   toDenoKvNumber,
 } from "../proto/formats/denokv_value.ts";
 import { fromLatin1, toLatin1 } from "../base/encoding/latin1.ts";
-import { printable, shortened } from "../base/encoding/text.ts";
+import {
+  decodeUtf8,
+  escaped,
+  printable,
+  shortened,
+} from "../base/encoding/text.ts";
 import { parseDenoKvText } from "../proto/formats/denokv_key_text.ts";
 import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
 import { denoKvParts } from "../proto/formats/folder.ts";
-import { fieldText } from "../proto/formats/index_field.ts";
+import {
+  fieldText,
+  sortFieldsOf,
+  wordPathsOf,
+} from "../proto/formats/index_field.ts";
 import { conditionText } from "../proto/formats/index_text.ts";
 import { inTenant, isDeclaration } from "../proto/formats/tenant.ts";
 import { UNTYPABLE } from "./action.ts";
@@ -105,6 +114,13 @@ export function keyWord(key: Bytes): string {
   return (keyOf(text) ?? "") === key ? text : UNTYPABLE;
 }
 
+/** A word of `dkv txn`, which takes only text, and not the text form of a Deno KV key. */
+export function txnWord(bytes: Bytes | null): string {
+  const text = bytes === null ? null : decodeUtf8(fromLatin1(bytes));
+  if (text === null) return UNTYPABLE;
+  return /^\w[\w./:-]*$/.test(text) ? text : escaped(JSON.stringify(text));
+}
+
 /**
  * The value as a Deno program would write it; null if it isn't a value of Deno KV, or can't be
  * decoded.
@@ -170,7 +186,8 @@ export function indexCommand(
   return commandText("index", [verb, name], {
     prefix: keyWord(isDeclared ? inTenant(prefix, "") : prefix),
     "all-tenants": isDeclared,
-    fields: fields.map(fieldText).join(),
+    fields: sortFieldsOf({ fields }).map(fieldText).join() || false,
+    words: wordPathsOf({ fields }).join() || false,
     unique,
     "ignore-case": ignoreCase,
     where: where.map(conditionText),

@@ -13,7 +13,13 @@ import {
 } from "../client/operations/index_query.ts";
 import { Prefix } from "../client/calls/prefix.ts";
 import { decodeExtendedJson } from "../proto/formats/extended_json.ts";
-import { fieldText, isDescending } from "../proto/formats/index_field.ts";
+import {
+  fieldText,
+  hasWords,
+  isDescending,
+  sortFieldsOf,
+  wordPathsOf,
+} from "../proto/formats/index_field.ts";
 import { typedValueJson } from "../proto/formats/index_text.ts";
 
 export type Index = ReturnType<typeof toIndex>;
@@ -36,8 +42,9 @@ export function fromDefinition(definition: IndexDefinition): Index {
 }
 
 export function toDefinition(
-  { prefix, fields, where = [], ...rest }: Index,
+  index: Index,
 ): IndexDefinition {
+  const { prefix, where = [] } = index;
   const values = new Map(
     where.map(({ field, equals }) => [field, typedValue(equals)]),
   );
@@ -45,9 +52,10 @@ export function toDefinition(
     throw new Error("A field can have only one condition.");
   }
   return {
-    ...rest,
+    ...index,
     prefix: fromLatin1(prefix),
-    fields: fields.map(fieldText),
+    fields: sortFieldsOf(index).map(fieldText),
+    ...hasWords(index) && { words: wordPathsOf(index) },
     where: Object.fromEntries(values),
   };
 }

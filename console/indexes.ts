@@ -14,8 +14,11 @@ import type { DatabaseInfo } from "../client/databases/databases.ts";
 import type { IndexInfo } from "../client/indexes/indexes.ts";
 import {
   fieldText,
+  hasWords,
   parseField,
   pathOfField,
+  sortFieldsOf,
+  wordsField,
 } from "../proto/formats/index_field.ts";
 import {
   CONDITION_FORM,
@@ -29,7 +32,7 @@ import {
   isDeclaration,
   shownPath,
 } from "../proto/formats/tenant.ts";
-import { type Action, actionButton, type Answers } from "./action.ts";
+import { type Action, actionButton } from "./action.ts";
 import { type Bytes, node, prefixRange } from "./api.ts";
 import {
   indexCommand,
@@ -46,6 +49,8 @@ import {
   toDefinition,
 } from "./index_form.ts";
 import { currentPlace, href, hrefWith, selectionHref } from "./location.ts";
+import { isOfDenoKv } from "./prefixes.ts";
+import type { Answers } from "./questions.ts";
 import { QueryCard } from "./query.ts";
 import type { Sorting } from "./records.ts";
 import {
@@ -54,6 +59,7 @@ import {
   cardOf,
   grid,
   type Loaded,
+  note,
   numberColumn,
   type PageProps,
   tags,
@@ -89,11 +95,15 @@ function queryHref(index?: Bytes, order?: Order): string {
 }
 
 /** The indexes whose prefix begins with `prefix`, from all shards. */
-async function listIndexes(
-  { database, prefix, isStale: allowStale }: Omit<IndexesProps, "indexes">,
-  signal: AbortSignal,
+export async function listIndexes(
+  { database, prefix, allowStale }: {
+    database: string;
+    prefix: Bytes;
+    allowStale: boolean;
+  },
+  signal: AbortSignal | undefined,
 ): Promise<ListedIndex[]> {
-  const { indexes } = await node.client(database.name);
+  const { indexes } = await node.client(database);
   // The list is refused if it has no index that the user may read.
   const none = (error: unknown) =>
     hasCode(error, "PERMISSION_DENIED") ? [] : Promise.reject(error);
@@ -113,21 +123,24 @@ export function useIndexes(
   props: PageProps & { prefix: Bytes },
 ): Loaded<ListedIndex[]> {
   const isShown = props.parameters["key"] === undefined;
+  const { database: { name: database }, prefix, isStale: allowStale } = props;
   const load = async (signal: AbortSignal) =>
-    isShown ? await listIndexes(props, signal) : [];
-  return useLoad(load, [props.prefix, props.isStale, isShown], POLL);
+    isShown ? await listIndexes({ database, prefix, allowStale }, signal) : [];
+  return useLoad(load, [prefix, allowStale, isShown], POLL);
 }
 
 /**
  * The columns by which the records of a prefix can be sorted: the first field of each index with
- * exactly that prefix. A partial index doesn't count, because a click would hide records.
+ * exactly that prefix. A partial index doesn't count, because a click would hide records, and an
+ * index of words is for searches.
  */
 export function sortableColumns(
   { data = [] }: Loaded<ListedIndex[]>,
   prefix: Bytes,
 ): Sorting {
   const usable = data.filter(({ index, state, where }) =>
-    state === "ready" && index.prefix === prefix && where === undefined
+    state === "ready" && index.prefix === prefix && where === undefined &&
+    !hasWords(index)
   );
   return new Map(
     usable.map(({ index }) => {
@@ -143,12 +156,17 @@ export function sortableColumns(
 export function FilterLinks(
   { prefix, indexes }: IndexesProps,
 ): ComponentChildren {
+  if (isOfDenoKv(prefix)) {
+    return note(
+      "The console can't filter or index the values of Deno KV, because they aren't JSON. Search finds their keys.",
+    );
+  }
   const links = (indexes.data ?? [])
     .filter(({ index, state }) => state === "ready" && index.prefix === prefix)
     .map(({ index }) =>
       a(
         { href: queryHref(idOf(index)) },
-        `Filter by ${index.name}`,
+        `${hasWords(index) ? "Search" : "Filter by"} ${index.name}`,
       )
     );
   const { parameters } = currentPlace();
@@ -163,7 +181,8 @@ export function FilterLinks(
 export function IndexList(
   { database, prefix, indexes }: IndexesProps,
 ): ComponentChildren {
-  const tools = actionButton("New index", createAction(database, prefix), "");
+  const tools = !isOfDenoKv(prefix) &&
+    actionButton("New index", createAction(database, prefix), "");
   return cardOf({ title: "Indexes", tools }, indexes, (all) => {
     const shown = all.slice(0, SHOWN_INDEXES_MAX);
     const rows = shown.map((info) => indexRow(info, database));
@@ -224,13 +243,21 @@ function indexRow(
   return [
     [keyView(shownPath(index.prefix)), " ", hasQuery ? link : index.name],
     [
-      code(null, index.fields.map(fieldText).join(", ")),
+      code(null, sortFieldsOf(index).map(fieldText).join(", ")),
       options.map((text) => [" ", badge(text)]),
     ],
     badge(stateText(info), TONES[state]),
     formatCount(entries),
     !isInherited && actionButton("Drop", dropAction(index, database)),
   ];
+}
+
+/** The fields of the message `Index`. Without any, an index of words sorts by key. */
+function fieldsOf(answer: Answers): string[] {
+  const words = answer("Words").trim();
+  const list = answer("Fields") || (words ? "" : answer("Name"));
+  const sorted = list ? typedFields(list).map(parseField) : [];
+  return words ? [wordsField(typedFields(words)), ...sorted] : sorted;
 }
 
 function createAction(database: DatabaseInfo, prefix: Bytes): Action {
@@ -243,7 +270,7 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
     prefix: (answer("In every tenant") === "yes" ? EVERY_TENANT : "") +
       utf8BytesOf(answer("Prefix")),
     name: answer("Name"),
-    fields: typedFields(answer("Fields") || answer("Name")).map(parseField),
+    fields: fieldsOf(answer),
     unique: answer("Unique") === "yes",
     ignoreCase: answer("Ignore case") === "yes" || undefined,
     where: conditionsOf(answer).filter((condition) => condition !== null),
@@ -253,15 +280,17 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
     verb: "Create",
     needs: { database: database.name, some: prefixRange(prefix) },
     about:
-      "An index finds and sorts JSON records by their fields. Separate several fields with commas, as in customer, address.city. A field with a minus, such as -score, sorts downwards. If you enter no fields, the name of the index is its field. To index only some records, enter conditions such as deletedAt=null, one per line; a record must meet them all. For an index in every tenant, leave the tenant out of the prefix: member/ then covers acme/member/ and so on. Programs can keep writing while the index is built.",
+      "An index finds and sorts JSON records by their fields. Separate several fields with commas, as in customer, address.city. A field with a minus, such as -score, sorts downwards. If you enter no fields, the name of the index is its field. To search texts by their words, enter their fields under Words, as in subject, body; the other fields then sort the results. To index only some records, enter conditions such as deletedAt=null, one per line; a record must meet them all. For an index in every tenant, leave the tenant out of the prefix: member/ then covers acme/member/ and so on. Programs can keep writing while the index is built.",
     questions: [
       {
         name: "Prefix",
         value: utf8BytesOf(shown) === prefix ? shown : "",
         isOptional: true,
+        ifEmpty: "all keys",
       },
       { name: "Name" },
       { name: "Fields", isOptional: true },
+      { name: "Words", isOptional: true },
       { name: "Unique", kind: ["no", "yes"] },
       { name: "Ignore case", kind: ["no", "yes"] },
       { name: "Conditions", kind: "lines", isOptional: true },
@@ -272,6 +301,15 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
     async run(answer) {
       if (conditionsOf(answer).includes(null)) {
         throw new Error(`Write each condition as ${CONDITION_FORM}.`);
+      }
+      const paths = typedFields(answer("Words"));
+      if (
+        answer("Words").trim() &&
+        paths.some((path) => path.split(".").includes(""))
+      ) {
+        throw new Error(
+          "Write the Words as fields with commas, such as subject, body.",
+        );
       }
       const index = indexOf(answer);
       const kv = await node.client(database.name);
@@ -307,6 +345,7 @@ function dropAction(index: Index, database: DatabaseInfo): Action {
       `This removes the index of ${keys}, and keeps the records. ${effect}If a program still declares the index, that program will create it again.`,
     isDestructive: true,
     confirmation: index.name,
+    wayBack: "The records are still there, so you can create it again.",
     command: () => indexCommand("drop", index, { database: database.name }),
     async run() {
       const { indexes } = await node.client(database.name);

@@ -17,17 +17,10 @@ import { counted, formatCount } from "../base/encoding/text.ts";
 import { Admin, type TreeNode } from "../client/admin.ts";
 import type { Client, Entry, ListOptions } from "../client/client.ts";
 import type { DatabaseInfo } from "../client/databases/databases.ts";
-import { LowLevel, type Transaction } from "../client/low_level.ts";
 import { Users } from "../client/users.ts";
 import { isLease } from "../proto/formats/deadline.ts";
-import { denoKvParts, folderRange } from "../proto/formats/folder.ts";
-import {
-  type Action,
-  actionButton,
-  type FormQuestion,
-  IfAllowed,
-  UNTYPABLE,
-} from "./action.ts";
+import { folderRange } from "../proto/formats/folder.ts";
+import { actionButton, IfAllowed } from "./action.ts";
 import {
   type Bytes,
   keyRange,
@@ -36,16 +29,7 @@ import {
   type ShownEntry,
   toShown,
 } from "./api.ts";
-import {
-  commandText,
-  keyField,
-  keyOf,
-  keyText,
-  keyView,
-  keyWord,
-  lineOf,
-  utf8BytesOf,
-} from "./display.ts";
+import { keyField, keyText, keyView } from "./display.ts";
 import { Expiry } from "./expiry.ts";
 import {
   FilterLinks,
@@ -55,6 +39,14 @@ import {
   sortableColumns,
   useIndexes,
 } from "./indexes.ts";
+import {
+  createAction,
+  deleteFolderAction,
+  deleteKeyAction,
+  expireAction,
+  renameAction,
+} from "./key_actions.ts";
+import { isOfDenoKv, partialPrefixNote } from "./prefixes.ts";
 import { sizeText } from "./units.ts";
 import { href, selectionHref } from "./location.ts";
 import {
@@ -65,7 +57,6 @@ import {
   type RowPage,
   treeLink,
 } from "./records.ts";
-import { ALL_KEYS } from "./rights.ts";
 import { filterOf, ScanForm, ScanResults } from "./scan_view.ts";
 import { session } from "./session.ts";
 import { EDITED_BYTES_MAX, ValueEditor, ValueView } from "./value.ts";
@@ -83,7 +74,6 @@ import {
   useLoad,
   when,
 } from "./view.ts";
-import { wayBack } from "./way_back.ts";
 
 const { a, button, code, dd, div, dl, dt, li, p, section, span, ul } = tags;
 
@@ -414,12 +404,20 @@ async function folderRows(
     return entry === null ? [] : [entryRow(entry)];
   };
   const rows = await Promise.all(nodes.slice(0, PAGE_ROWS).map(rowsOf));
-  return { rows: rows.flat(), next: nodes[PAGE_ROWS]?.key ?? next };
+  const first = nodes[PAGE_ROWS];
+  return { rows: rows.flat(), next: first ? startOf(first) : next };
+}
+
+/** A folder of Deno KV begins after the key with the same bytes, which has its own row. */
+function startOf({ key, isFolder }: Item): Bytes {
+  return isFolder ? folderRange(key).start : key;
 }
 
 function FolderPanel(props: IndexesProps): VNode {
   const { database, isStale, prefix } = props;
-  const filter = filterOf(props.parameters);
+  const hasForm = "field" in props.parameters && !isOfDenoKv(prefix);
+  const filter = hasForm ? filterOf(props.parameters) : null;
+  const refusal = partialPrefixNote(prefix, "delete");
   const load = async (signal: AbortSignal) => {
     const kv = await node.client(database.name);
     return kv.count({
@@ -434,13 +432,14 @@ function FolderPanel(props: IndexesProps): VNode {
     a({ class: "button", href: href("history", { prefix }) }, "History"),
     a({ class: "button", href: href("live", { prefix }) }, "Live"),
     // Above a filtered table, this button would seem to delete only the records of the table.
-    keys > 0 && filter === null &&
+    keys > 0 && filter === null && refusal === null &&
     actionButton("Delete", deleteFolderAction(prefix, { database, keys }), ""),
   ];
   return card(
     [treeLink(), keyView(prefix)],
     tools,
-    "field" in props.parameters && h(ScanForm, props),
+    keys > 0 && filter === null && refusal,
+    hasForm && h(ScanForm, props),
     // A scan outlasts a failed count, for example one that the quota has refused.
     filter === null
       ? when(loaded, (keys) => h(FolderTable, { ...props, keys }))
@@ -464,182 +463,4 @@ function FolderTable(
   const none = "There are no keys here.";
   const sorting = sortableColumns(indexes, prefix);
   return h(Records, { page, start, folder: prefix, summary, none, sorting });
-}
-
-const TTL: FormQuestion = {
-  name: "TTL in seconds",
-  kind: "number",
-  isOptional: true,
-};
-
-/** The option for a typed TTL, which may be empty. */
-function ttlOption(seconds: string): { ttlMs?: number } {
-  const ttlMs = Math.ceil(1000 * Number(seconds));
-  return ttlMs ? { ttlMs } : {};
-}
-
-/** Throws an error with the text `refusal` unless the comparisons hold. */
-async function writeIf(
-  transaction: Transaction,
-  { database, refusal }: { database: string; refusal: string },
-): Promise<void> {
-  const store = new LowLevel(await node.client(database));
-  if (!(await store.transact(transaction)).succeeded) throw new Error(refusal);
-}
-
-function createAction(database: DatabaseInfo, prefix: Bytes): Action {
-  const shown = lineOf(prefix);
-  return {
-    title: "New key",
-    verb: "Create",
-    needs: { database: database.name, some: ALL_KEYS },
-    questions: [
-      { name: "Key", value: utf8BytesOf(shown) === prefix ? shown : "" },
-      { name: "Value", kind: "lines", isOptional: true },
-      TTL,
-    ],
-    command: (answer) =>
-      commandText("put", [answer("Key"), answer("Value")], {
-        ttl: answer(TTL.name) !== "" && `${answer(TTL.name)}s`,
-        database: database.name,
-      }),
-    async run(answer) {
-      const [key, value] = [answer("Key"), answer("Value")];
-      await writeIf({
-        compares: [{ key, version: 0 }],
-        then: [{ type: "put", key, value, ...ttlOption(answer(TTL.name)) }],
-      }, {
-        database: database.name,
-        refusal: "This key already exists. Select it to edit its value.",
-      });
-      location.assign(selectionHref("key", utf8BytesOf(key)));
-    },
-  };
-}
-
-const CHANGED =
-  "Somebody has changed this key since you opened this dialog, so your change was not made. Close the dialog, check the key, and try again.";
-
-function expireAction(
-  { key, modRevision }: ShownEntry,
-  database: string,
-): Action {
-  return {
-    title: "Change the TTL",
-    verb: "Change",
-    needs: { database, all: keyRange(key) },
-    about:
-      "The key is deleted this many seconds from now. This replaces its current TTL or lease. If you leave the field empty, the key never expires.",
-    questions: [TTL],
-    command(answer) {
-      const time = answer(TTL.name) ? `${answer(TTL.name)}s` : "never";
-      return commandText("expire", [keyWord(key), time], { database });
-    },
-    run(answer) {
-      const expiry = { lease: 0n, ...ttlOption(answer(TTL.name)) };
-      return writeIf({
-        compares: [{ key: fromLatin1(key), modRevision }],
-        then: [{
-          type: "modify",
-          function: "keep",
-          key: fromLatin1(key),
-          ...expiry,
-        }],
-      }, { database, refusal: CHANGED });
-    },
-  };
-}
-
-function renameAction(
-  { key, modRevision }: ShownEntry,
-  database: string,
-): Action {
-  const name = "New name";
-  return {
-    title: "Rename this key",
-    verb: "Rename",
-    needs: { database, all: keyRange(key) },
-    about:
-      "The key keeps its value, and its TTL or lease. The new name must not be in use.",
-    questions: [{ name, value: keyWord(key).replace(UNTYPABLE, "") }],
-    command: (answer) =>
-      commandText("rename", [keyWord(key), answer(name)], { database }),
-    async run(answer) {
-      const isDenoKv = denoKvParts(key).length > 0;
-      const newKey = (isDenoKv && keyOf(answer(name))) ||
-        utf8BytesOf(answer(name));
-      const [from, to] = [fromLatin1(key), fromLatin1(newKey)];
-      await writeIf({
-        compares: [{ key: from, modRevision }, { key: to, version: 0 }],
-        then: [{ type: "rename", from, to }],
-      }, {
-        database,
-        refusal: "The new name is taken, or somebody has changed this key.",
-      });
-      location.assign(selectionHref("key", newKey));
-    },
-  };
-}
-
-function deleteKeyAction(entry: ShownEntry, database: string): Action {
-  const { key, modRevision } = entry;
-  const place = `the database ${database}`;
-  return {
-    title: "Delete this key",
-    verb: "Delete",
-    needs: { database, all: keyRange(key) },
-    about: `This removes ${keyText(key)} from ${place}.`,
-    isDestructive: true,
-    command: () => commandText("del", [keyWord(key)], { database }),
-    run: () =>
-      writeIf({
-        compares: [{ key: fromLatin1(key), modRevision }],
-        then: [{ type: "delete", key: fromLatin1(key) }],
-      }, { database, refusal: CHANGED }),
-  };
-}
-
-/** For each batch of a delete, as in `dkv del`. */
-const DELETE_TIMEOUT_MS = 120_000;
-
-function deleteFolderAction(
-  prefix: Bytes,
-  { database, keys }: Pick<PageProps, "database"> & { keys: number },
-): Action {
-  const folder = keysIn(folderRange(prefix));
-  const which = `all keys that start with ${keyText(prefix)}`;
-  return {
-    title: "Delete this folder",
-    verb: `Delete ${counted(keys, "key")}`,
-    needs: { database: database.name, all: folderRange(prefix) },
-    about: `This removes ${which} from the database ${database.name}.`,
-    isDestructive: true,
-    command: () =>
-      commandText("del", [], {
-        prefix: keyWord(prefix),
-        database: database.name,
-      }),
-    async run(_, { signal }) {
-      const kv = await node.client(database.name);
-      const now = await kv.count({ ...folder, signal });
-      if (now > 2 * keys) {
-        const size = counted(now, "key");
-        throw new Error(
-          `Nothing was deleted, because the folder has grown to ${size} since you opened this dialog. Close the dialog, and check the folder again.`,
-        );
-      }
-      let firstMs = Infinity;
-      let lastMs = 0;
-      const { deleted } = await kv.deleteRange(folder, {
-        timeoutMs: DELETE_TIMEOUT_MS,
-        onProgress(_deleted, _total, timeMs) {
-          firstMs = Math.min(firstMs, timeMs ?? Infinity);
-          lastMs = Math.max(lastMs, timeMs ?? 0);
-        },
-      });
-      if (deleted === 0) return "The folder was empty already.";
-      const period = { atMs: firstMs - 1, untilMs: lastMs };
-      return wayBack(counted(deleted, "key"), { prefix, ...period });
-    },
-  };
 }

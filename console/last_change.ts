@@ -5,7 +5,8 @@
  * The history doesn't record which writes belong together. So a delete includes each large delete
  * of these keys that came shortly before it.
  *
- * A large delete has ten or more of the keys, and "shortly" is up to ten seconds.
+ * A large delete has ten or more of the keys, and "shortly" is as long as a delete waits for the
+ * cluster. The price: two large deletes within that time count as one, as the page then shows.
  *
  * @module
  */
@@ -14,15 +15,20 @@ import type { CallOptions } from "../client/calls/arguments.ts";
 import type { Target } from "../client/calls/keys.ts";
 import type { History, Moment, WriteTime } from "../client/history.ts";
 
-/** The longest pause between two batches of one delete, which may include an election. */
-const PAUSE_MS_MAX = 10_000;
+/** How long one batch of a delete or a revert waits for the cluster, as in `dkv del`. */
+export const BATCH_TIMEOUT_MS = 120_000;
+/** The longest pause between two batches of one delete, which may include an outage. */
+const PAUSE_MS_MAX = BATCH_TIMEOUT_MS + 10_000;
 /** Every batch but the last deletes at least this many keys, or this many bytes. */
 const BATCH_MIN = { keys: 10, bytes: 1024 * 1024 };
+/** A batch also ends at 1000 entries of indexes, and an index of words has one for a few bytes. */
+const BATCH_OF_WORDS_MIN = { keys: 10, bytes: 2048 };
 /** The search for an earlier batch gives up after this many keys that were deleted singly. */
 const SINGLE_DELETES_MAX = 20;
 /** Without this limit, the search would follow a program that never stops deleting all the way. */
 const STEPS_BACK_MAX = 1000;
 
+type Size = typeof BATCH_MIN;
 type Keys = Target & Pick<CallOptions, "signal">;
 
 /** The first write of a change. */
@@ -31,17 +37,25 @@ export interface ChangeStart extends WriteTime {
   readonly hasBatches: boolean;
 }
 
-/** The start of the last change up to `until`; null if the history has no change. */
+/**
+ * The start of the last change up to `until`; null if the history has no change. `hasWords` is true
+ * if an index of words covers some of the keys.
+ */
 export async function startOfLastChange(
   history: History,
-  { until, ...keys }: Keys & { until?: Moment },
+  { until, hasWords, ...keys }: Keys & { until?: Moment; hasWords?: boolean },
 ): Promise<ChangeStart | null> {
+  const min = hasWords ? BATCH_OF_WORDS_MIN : BATCH_MIN;
   const last = await history.lastChange({ ...keys, until });
   if (last === null) return null;
-  const { keys: deleted } = await sizeOfDelete(history, { keys, write: last });
+  const { keys: deleted } = await sizeOfDelete(history, {
+    keys,
+    min,
+    write: last,
+  });
   let first = last;
   for (let step = 0; deleted > 0 && step < STEPS_BACK_MAX; step++) {
-    const earlier = await batchBefore(history, { keys, write: first });
+    const earlier = await batchBefore(history, { keys, min, write: first });
     if (earlier === null) break;
     first = earlier;
   }
@@ -50,13 +64,15 @@ export async function startOfLastChange(
 
 interface Query {
   readonly keys: Keys;
+  /** The size of the smallest batch. */
+  readonly min: Size;
   readonly write: WriteTime;
 }
 
 /** Any large delete in the pause before a write; null if there is none. */
 async function batchBefore(
   history: History,
-  { keys, write: { revision, timeMs } }: Query,
+  { keys, min, write: { revision, timeMs } }: Query,
 ): Promise<WriteTime | null> {
   const { oldestMs } = await history.bounds(keys);
   if (timeMs === null || oldestMs === 0 || timeMs <= oldestMs + 1) return null;
@@ -73,7 +89,9 @@ async function batchBefore(
     if (own === null || own.timeMs === null) return null;
     // Keys in several shards have no common revision.
     const write = { ...own, revision: revision && own.revision };
-    if (isBatch(await sizeOfDelete(history, { keys, write }))) return write;
+    if (isBatch(await sizeOfDelete(history, { keys, min, write }), min)) {
+      return write;
+    }
     if (++tried === SINGLE_DELETES_MAX) break;
   }
   return null;
@@ -82,21 +100,21 @@ async function batchBefore(
 /** Counts what a write has deleted, but only until that is enough for a batch. */
 async function sizeOfDelete(
   history: History,
-  { keys, write: { revision, timeMs } }: Query,
-): Promise<typeof BATCH_MIN> {
+  { keys, min, write: { revision, timeMs } }: Query,
+): Promise<Size> {
   const since = revision ? revision - 1 : new Date(timeMs!);
   const until = revision || since;
   const size = { keys: 0, bytes: 0 };
   for await (const entry of deletedEntries(history, { keys, since, until })) {
     size.keys++;
     size.bytes += entry.keyBytes.length + entry.value.length;
-    if (isBatch(size)) break;
+    if (isBatch(size, min)) break;
   }
   return size;
 }
 
-function isBatch({ keys, bytes }: typeof BATCH_MIN): boolean {
-  return keys >= BATCH_MIN.keys || bytes >= BATCH_MIN.bytes;
+function isBatch({ keys, bytes }: Size, min: Size): boolean {
+  return keys >= min.keys || bytes >= min.bytes;
 }
 
 /** The deleted entries that a revert could bring back, which excludes keys that have expired. */

@@ -9,17 +9,22 @@ import { type ConsolePlace, currentPlace } from "./location.ts";
 
 let hasUnsavedText = false;
 
+/** While `isNeeded` is true, the browser asks before it closes or reloads the page. */
+export function useLeaveWarning(isNeeded: boolean): void {
+  useLayoutEffect(() => {
+    if (!isNeeded) return;
+    const ask = (event: Event) => event.preventDefault();
+    addEventListener("beforeunload", ask);
+    return () => removeEventListener("beforeunload", ask);
+  }, [isNeeded]);
+}
+
 /** While `isUnsaved` is true, leaving the selected key needs the user's consent. */
 export function useUnsavedText(isUnsaved: boolean): void {
+  useLeaveWarning(isUnsaved);
   useLayoutEffect(() => {
-    if (!isUnsaved) return;
-    const ask = (event: Event) => event.preventDefault();
-    hasUnsavedText = true;
-    addEventListener("beforeunload", ask);
-    return () => {
-      hasUnsavedText = false;
-      removeEventListener("beforeunload", ask);
-    };
+    hasUnsavedText = isUnsaved;
+    return () => void (hasUnsavedText = false);
   }, [isUnsaved]);
 }
 

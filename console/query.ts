@@ -4,8 +4,9 @@
  *
  * The form has a box for each field, and no field can be skipped. Bounds, beginnings and lists of
  * values apply to the first field without an exact value, and a range after a list to the next
- * field, which also sorts the records. Delete goes in batches, stops when its dialog is closed, and
- * deletes nothing if the query now finds more than twice the confirmed number.
+ * field, which also sorts the records. Delete goes in batches, stops when it is cancelled, and
+ * deletes nothing if the query now finds more than twice the confirmed number. An index of words
+ * also has the box Search, whose matches can't be deleted.
  *
  * @module
  */
@@ -16,9 +17,19 @@ import { counted } from "../base/encoding/text.ts";
 import type { IndexFilter } from "../client/operations/index_query.ts";
 import { History } from "../client/history.ts";
 import { LowLevel } from "../client/low_level.ts";
-import { pathOfField } from "../proto/formats/index_field.ts";
+import {
+  hasWords,
+  pathOfField,
+  sortFieldsOf,
+} from "../proto/formats/index_field.ts";
 import { readingText } from "../proto/formats/index_text.ts";
-import { type Action, actionButton, commandLine } from "./action.ts";
+import {
+  type Action,
+  actionButton,
+  commandLine,
+  type Progress,
+  type Work,
+} from "./action.ts";
 import { keysIn, node, prefixRange } from "./api.ts";
 import { indexCommand, keyView } from "./display.ts";
 import {
@@ -28,14 +39,10 @@ import {
   toDefinition,
   typedValue,
 } from "./index_form.ts";
+import { BATCH_TIMEOUT_MS } from "./last_change.ts";
 import { hrefWith, selectionHref } from "./location.ts";
-import {
-  entryRow,
-  PAGE_ROWS,
-  Records,
-  type Sorting,
-  treeLink,
-} from "./records.ts";
+import { countOf, pageOf, type Query } from "./query_reads.ts";
+import { Records, type Sorting, treeLink } from "./records.ts";
 import { textOf, useUrlForm } from "./url_form.ts";
 import {
   card,
@@ -46,7 +53,7 @@ import {
   tags,
   useLoad,
 } from "./view.ts";
-import { wayBack } from "./way_back.ts";
+import { finishedView, wayBackOfDelete } from "./way_back.ts";
 
 const {
   button,
@@ -62,6 +69,9 @@ const {
 
 const HINT =
   `Fill in the boxes from left to right. The boxes after "equals" apply to the first field of the index for which no earlier box has a value. Type 25 for a number, "25" for a text, and 2026-12-25T10:15:00Z for a date. Ordinary words need no quotes. null also finds the records that lack the field.`;
+
+const SEARCH_HINT =
+  "A search finds the records that have all its words, and ignores case and accents. The last word may be a beginning.";
 
 const ORDERS: readonly Order[] = ["ascending", "descending"];
 
@@ -80,6 +90,8 @@ interface Words {
   readonly gt: string | false;
   readonly to: string | false;
   readonly lte: string | false;
+  /** Only for an index of words. */
+  readonly search: string | false;
 }
 
 /** The words of the query that the URL holds. */
@@ -89,7 +101,7 @@ function wordsOf({ index, parameters }: QueryProps): Words {
 
 /** `boxText` returns the text in the box with this name. */
 function wordsIn(index: Index, boxText: (name: string) => string): Words {
-  const equals = index.fields.map((_, at) => boxText(`equals${at}`));
+  const equals = sortFieldsOf(index).map((_, at) => boxText(`equals${at}`));
   return {
     equals: equals.slice(0, equals.findLastIndex(Boolean) + 1),
     "any-of": boxText("anyOf").split(/\r?\n/).filter(Boolean),
@@ -98,6 +110,7 @@ function wordsIn(index: Index, boxText: (name: string) => string): Words {
     gt: boxText("gt") || false,
     to: boxText("to") || false,
     lte: boxText("lte") || false,
+    search: hasWords(index) && (boxText("search").trim() || false),
   };
 }
 
@@ -108,7 +121,8 @@ function filterOf(props: QueryProps): IndexFilter {
   const { from, gt, to, lte } = words;
   if (from && gt) throw new Error(`Fill in "at least" or "above", not both.`);
   if (to && lte) throw new Error(`Fill in "at most" or "below", not both.`);
-  const skipped = props.index.fields.map(pathOfField)[equals.indexOf("")];
+  const skipped =
+    sortFieldsOf(props.index).map(pathOfField)[equals.indexOf("")];
   if (skipped !== undefined) {
     throw new Error(
       `Enter a value for ${skipped}, too. The index sorts by ${skipped} first, so a query can't skip that field.`,
@@ -124,6 +138,15 @@ function filterOf(props: QueryProps): IndexFilter {
       ...to && { end: typedValue(to) },
       ...lte && { lte: typedValue(lte) },
     },
+  };
+}
+
+function queryOf(props: QueryProps): Query {
+  return {
+    index: toDefinition(props.index),
+    filter: filterOf(props),
+    search: wordsOf(props).search || null,
+    allowStale: props.isStale,
   };
 }
 
@@ -143,7 +166,7 @@ function selectingFields(words: Words): number {
 function sortOf(
   props: QueryProps,
 ): { field: string | undefined; order: Order; reverse: boolean } {
-  const field = props.index.fields[selectingFields(wordsOf(props))];
+  const field = sortFieldsOf(props.index)[selectingFields(wordsOf(props))];
   const inIndex = field === undefined ? "ascending" : orderOf(field);
   const order = ORDERS.find((order) => order === props.parameters["order"]) ??
     inIndex;
@@ -175,21 +198,11 @@ export function QueryCard(props: QueryProps): VNode {
   const words = wordsOf(props);
   const { reverse } = sortOf(props);
   const page = useLoad(async (signal) => {
-    const { indexes } = new LowLevel(await node.client(database));
-    const { entries, cursor } = await indexes.page(toDefinition(index), {
-      ...filterOf(props),
-      reverse,
-      cursor: start,
-      limit: PAGE_ROWS,
-      allowStale: isStale,
-      signal,
-    });
-    return { rows: entries.map(entryRow), next: cursor ?? "" };
+    const query = { ...queryOf(props), signal };
+    return pageOf(await node.client(database), { ...query, reverse, start });
   }, [words, reverse, start, isStale]);
   const { data: count = 0 } = useLoad(async (signal) => {
-    const { indexes } = new LowLevel(await node.client(database));
-    const options = { ...filterOf(props), allowStale: isStale, signal };
-    return indexes.count(toDefinition(index), options);
+    return countOf(await node.client(database), { ...queryOf(props), signal });
   }, [words, isStale]);
   // After a click on a column, and in a narrow window, the form would only push the records down.
   const [open] = useState(() =>
@@ -203,12 +216,14 @@ export function QueryCard(props: QueryProps): VNode {
         : "All records",
       ` by ${index.name}`,
     ],
-    count > 0 && actionButton("Delete", deleteAction(props, count), ""),
+    count > 0 && !words.search &&
+      actionButton("Delete", deleteAction(props, count), ""),
     details(
       { class: "filter", open },
       summary(null, "Filter"),
       h(QueryForm, props),
-      note(HINT),
+      hasWords(index) && note(SEARCH_HINT),
+      sortFieldsOf(index).length > 0 && note(HINT),
     ),
     h(Records, {
       page,
@@ -223,7 +238,9 @@ export function QueryCard(props: QueryProps): VNode {
 }
 
 /** For a query that has found nothing: how its words were read. */
-function noMatchText({ "starts-with": _, ...words }: Words): string {
+function noMatchText(
+  { "starts-with": _, search: __, ...words }: Words,
+): string {
   const values = Object.values(words).flat().filter((word) => word !== false);
   return values.length === 0
     ? "No record matches."
@@ -237,9 +254,9 @@ function QueryForm(props: QueryProps): VNode {
   useLayoutEffect(() => setTyped(wordsOf(props)), [parameters]);
   const onInput = ({ currentTarget }: Event) => {
     const boxes = new FormData(currentTarget as HTMLFormElement);
-    setTyped(wordsIn(index, (name) => String(boxes.get(name))));
+    setTyped(wordsIn(index, (name) => String(boxes.get(name) ?? "")));
   };
-  const paths = index.fields.map(pathOfField);
+  const paths = sortFieldsOf(index).map(pathOfField);
   const listed = paths[typed.equals.length] ?? "Next field";
   const ranged = paths[selectingFields(typed)] ?? "Next field";
   const shared = (name: string) => (
@@ -257,15 +274,22 @@ function QueryForm(props: QueryProps): VNode {
   });
   return form(
     { class: "bar fields query", onInput, ...useUrlForm(parameters) },
-    paths.map((path, at) =>
-      field(`${path} equals`, input(shared(`equals${at}`)))
-    ),
-    field(`${listed} is one of`, textarea({ ...shared("anyOf"), ...lines })),
-    field(`${ranged} starts with`, input(shared("startsWith"))),
-    field(`${ranged} at least`, input(shared("from"))),
-    field(`${ranged} above`, input(shared("gt"))),
-    field(`${ranged} at most`, input(shared("lte"))),
-    field(`${ranged} below`, input(shared("to"))),
+    hasWords(index) && field("Search for words", input(shared("search"))),
+    paths.length > 0 &&
+      [
+        paths.map((path, at) =>
+          field(`${path} equals`, input(shared(`equals${at}`)))
+        ),
+        field(
+          `${listed} is one of`,
+          textarea({ ...shared("anyOf"), ...lines }),
+        ),
+        field(`${ranged} starts with`, input(shared("startsWith"))),
+        field(`${ranged} at least`, input(shared("from"))),
+        field(`${ranged} above`, input(shared("gt"))),
+        field(`${ranged} at most`, input(shared("lte"))),
+        field(`${ranged} below`, input(shared("to"))),
+      ],
     labeled("Order", select({ name: "order" }, orders)),
     button({ class: "primary" }, "Find"),
   );
@@ -284,30 +308,47 @@ function deleteAction(props: QueryProps, count: number): Action {
     verb: `Delete ${counted(count, "record")}`,
     needs: { database, all: prefixRange(index.prefix) },
     about:
-      `This removes ${which} from the database ${database}. The records are deleted in batches. If you close this dialog early, the remaining records stay.`,
+      `This removes ${which} from the database ${database}. The records are deleted in batches. If you cancel, the remaining records stay.`,
     isDestructive: true,
     ...all && { confirmation: "all" },
     command: () => indexCommand("del", index, { ...words, all, database }),
-    async run(_, { signal }) {
-      const kv = await node.client(database);
-      const { indexes } = new LowLevel(kv);
-      const definition = toDefinition(index);
-      const options = { ...filterOf(props), signal };
-      const now = await indexes.count(definition, options);
-      if (now > 2 * count) {
-        const found = counted(now, "record");
-        throw new Error(
-          `Nothing was deleted, because the query now finds ${found}, far more than you have confirmed. Close the dialog, and check the query again.`,
-        );
-      }
-      const { prefix } = index;
-      const [history, keys] = [new History(kv), keysIn(prefixRange(prefix))];
-      const { nowMs: atMs, revision } = await history.bounds(keys);
-      const { deleted } = await indexes.delete(definition, options);
-      // The records are deleted, so a failure to find the end must not look like a failed delete.
-      const last = await history.lastChange(keys).catch(() => null);
-      const period = { atMs, revision, untilMs: last?.timeMs ?? null };
-      return wayBack(counted(deleted, "record"), { prefix, ...period });
-    },
+    run: (_, work) => deleteRecords(props, { ...work, count }),
   };
+}
+
+async function deleteRecords(
+  props: QueryProps,
+  { count, report, signal }: Work & { count: number },
+) {
+  const { index, database: { name: database } } = props;
+  report({ done: "0 records deleted", wayBack: () => null });
+  const kv = await node.client(database);
+  const { indexes } = new LowLevel(kv);
+  const definition = toDefinition(index);
+  const options = { ...filterOf(props), signal };
+  const now = await indexes.count(definition, options);
+  if (now > 2 * count) {
+    const found = counted(now, "record");
+    throw new Error(
+      `Nothing was deleted, because the query now finds ${found}, far more than you have confirmed. Close the dialog, and check the query again.`,
+    );
+  }
+  const { prefix } = index;
+  const [history, keys] = [new History(kv), keysIn(prefixRange(prefix))];
+  const { nowMs: atMs, revision } = await history.bounds({ ...keys, signal });
+  const progressAt = (deleted: number, untilMs?: number): Progress => ({
+    done: `${counted(deleted, "record")} deleted`,
+    wayBack: (isExact) =>
+      (deleted > 0 || !isExact) &&
+      wayBackOfDelete({ database, prefix, atMs, revision, untilMs }),
+  });
+  report(progressAt(0));
+  const { deleted } = await indexes.delete(definition, {
+    ...options,
+    timeoutMs: BATCH_TIMEOUT_MS,
+    onProgress: (deleted) => report(progressAt(deleted)),
+  });
+  // The records are deleted, so a failure to find the end must not look like a failed delete.
+  const last = await history.lastChange(keys).catch(() => null);
+  return finishedView(progressAt(deleted, last?.timeMs ?? undefined));
 }

@@ -8,21 +8,19 @@
 import type { VNode } from "preact";
 import {
   type ListedQueue,
+  type QueueDetails,
   QueueOverview,
 } from "../client/admin/queue_overview.ts";
-import type {
-  Queue,
-  QueueConfiguration,
-  QueueSettings,
-} from "../client/client.ts";
+import type { Queue, QueueConfiguration } from "../client/client.ts";
 import { shownQueue } from "../proto/formats/queue_path.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
-import { actionButton, type Answers } from "./action.ts";
+import { actionButton } from "./action.ts";
 import { node, prefixRange } from "./api.ts";
 import { commandText, lineOf } from "./display.ts";
+import type { Answers } from "./questions.ts";
 import { nameOf, type QueueAddress } from "./queue_text.ts";
 import type { Need } from "./rights.ts";
-import { bytesOf, capitalized } from "./units.ts";
+import { bytesOf, capitalized, msOf } from "./units.ts";
 
 /** What can be done with a message that no listener holds. */
 export type Verb = "cancel" | "retry" | "drop";
@@ -47,7 +45,11 @@ export function changeButton(verb: Verb, place: QueueAddress, id = ""): VNode {
     about: verb === "retry"
       ? `This puts ${target} back into the queue, to run again from the start.`
       : `This removes ${target} from the queue. You can't undo that.`,
-    ...verb !== "retry" && { isDestructive: true },
+    ...verb !== "retry" &&
+      {
+        isDestructive: true,
+        wayBack: "Nothing brings a removed message back.",
+      },
     command: () =>
       commandFor(place, [verb, ...id ? [id] : []], {
         all: !id,
@@ -62,7 +64,7 @@ export function changeButton(verb: Verb, place: QueueAddress, id = ""): VNode {
       }
       const queue = await queueAt(place);
       const count = id
-        ? await queue[verb](id, { signal })
+        ? await queue[verb](id)
         : await queue[`${verb}All`]({ signal });
       if (id && count === 0) throw new Error(MOVED_ON);
     },
@@ -78,19 +80,20 @@ export function promoteButton(place: QueueAddress, id: string): VNode {
     about:
       `This ends the delay of the message ${id}. The message keeps its options and its retries.`,
     command: () => commandFor(place, ["promote", id]),
-    async run(_, { signal }) {
+    async run() {
       const queue = await queueAt(place);
-      if (await queue.promote(id, { signal }) === 0) throw new Error(MOVED_ON);
+      if (await queue.promote(id) === 0) throw new Error(MOVED_ON);
     },
   });
 }
 
-/** Pauses a queue, or resumes it if it is paused. */
+/** Pauses a queue, or resumes it if it is paused. A pause for all tenants ends only for all. */
 export function pauseButton(
   place: QueueAddress,
-  { isPaused }: ListedQueue,
+  { isPaused, isPauseInherited }: ListedQueue,
   style = "quiet",
-): VNode {
+): VNode | null {
+  if (isPauseInherited) return null;
   const verb = isPaused ? "Resume" : "Pause";
   return actionButton(verb, {
     title: `${verb} ${nameOf(place.queue)}`,
@@ -123,10 +126,25 @@ export function addButton(place: QueueAddress): VNode {
   }, "");
 }
 
+/** Says what an empty answer does to a setting. `removal` is that text for an ordinary queue. */
+function removalText(
+  { status, inherited }: QueueDetails,
+  { setting, removal }: { setting: "rateLimit" | "keep"; removal: string },
+): string {
+  if (inherited.has(setting)) {
+    return "This tenant inherits the setting from the queue for all tenants. Here, you can replace it for this tenant, but not remove it.";
+  }
+  return status.isDeclared
+    ? `${removal} The setting of the queue for all tenants then applies instead, if there is one.`
+    : removal;
+}
+
 export function rateLimitButton(
   place: QueueAddress,
-  { rateLimit }: QueueSettings,
+  details: QueueDetails,
 ): VNode {
+  const { settings: { rateLimit }, inherited } = details;
+  const removal = "To remove the limit, leave the number of messages empty.";
   const [COUNT, PERIOD] = ["Messages", "Within milliseconds"];
   const { count = "", perMs = 1000 } = rateLimit ?? {};
   return actionButton("Rate limit", {
@@ -134,12 +152,18 @@ export function rateLimitButton(
     needs: writing(place),
     verb: "Save",
     about:
-      "All listeners together start at most this many messages within the given time. Retries count, too. To remove the limit, leave the number of messages empty." +
+      "All listeners together start at most this many messages within the given time. Retries count, too. " +
+      removalText(details, { setting: "rateLimit", removal }) +
       (isDeclaration(place.queue)
         ? " Each tenant has this limit separately."
         : ""),
     questions: [
-      { name: COUNT, kind: "number", value: `${count}`, isOptional: true },
+      {
+        name: COUNT,
+        kind: "number",
+        value: `${count}`,
+        isOptional: !inherited.has("rateLimit"),
+      },
       { name: PERIOD, kind: "number", value: `${perMs}` },
     ],
     command: (answer) =>
@@ -156,8 +180,11 @@ export function rateLimitButton(
 
 export function keepButton(
   place: QueueAddress,
-  { keep }: QueueSettings,
+  details: QueueDetails,
 ): VNode {
+  const { settings: { keep }, inherited } = details;
+  const removal =
+    "If you leave the seconds empty, the queue removes the messages that it has kept, and from then on keeps only results, for up to an hour.";
   const [AGE, SIZE] = ["For seconds", "At most bytes"];
   const seconds = keep ? `${Math.ceil(keep.ageMs / 1000)}` : "";
   const isOff = (answer: Answers) => answer(AGE) === "";
@@ -166,9 +193,15 @@ export function keepButton(
     needs: writing(place),
     verb: "Save",
     about:
-      "The queue keeps each completed message, with its value and its result, for this many seconds. If these messages exceed the size, the oldest are removed sooner. If you leave the seconds empty, the queue removes the messages that it has kept, and from then on keeps only results, for up to an hour.",
+      "The queue keeps each completed message, with its value and its result, for this many seconds. If these messages exceed the size, the oldest are removed sooner. " +
+      removalText(details, { setting: "keep", removal }),
     questions: [
-      { name: AGE, kind: "number", value: seconds, isOptional: true },
+      {
+        name: AGE,
+        kind: "number",
+        value: seconds,
+        isOptional: !inherited.has("keep"),
+      },
       { name: SIZE, value: `${keep?.bytes ?? KEPT_BYTES}` },
     ],
     command: (answer) =>
@@ -177,10 +210,10 @@ export function keepButton(
         "keep-bytes": !isOff(answer) && answer(SIZE),
       }),
     run(answer) {
-      const ageMs = 1000 * Number(answer(AGE));
-      const bytes = bytesOf(answer(SIZE));
+      if (isOff(answer)) return configure(place, { keep: null });
+      const ageMs = msOf(answer(AGE), "The time");
       return configure(place, {
-        keep: isOff(answer) ? null : { ageMs, bytes },
+        keep: { ageMs, bytes: bytesOf(answer(SIZE)) },
       });
     },
   }, "");

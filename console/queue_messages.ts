@@ -127,19 +127,6 @@ export function Messages(props: MessagesProps): VNode {
   const load = async (signal: AbortSignal) =>
     (await queuesIn(database)).messages(request, { signal });
   const loaded = useLoad(load, [request], POLL);
-  const tabs = STATES.map((tab) =>
-    a(
-      {
-        href: hrefWith({ state: tab, start: undefined, id: undefined }),
-        "aria-current": tab === state,
-      },
-      `${capitalized(tab)} `,
-      span(
-        { class: status[tab] > 0 ? `tally ${tab}` : "" },
-        formatCount(status[tab]),
-      ),
-    )
-  );
   const tools = [
     status[state] > 0 && VERBS[state].map((verb) => changeButton(verb, place)),
     start !== "" && link("First page", { start: undefined }),
@@ -163,7 +150,7 @@ export function Messages(props: MessagesProps): VNode {
     tools,
     div(
       { class: "bar fields" },
-      div({ class: "switch states" }, tabs),
+      stateTabs(status, state),
       keyField("Find an id", "id", { keepsOthers: true }),
     ),
     when(
@@ -171,6 +158,24 @@ export function Messages(props: MessagesProps): VNode {
       ({ messages }) => grid(headings, messages.map(messageRow), { none }),
     ),
   );
+}
+
+/** A link to each state, with its number of messages. */
+export function stateTabs(status: ListedQueue, state?: State): VNode {
+  const tabs = STATES.map((tab) =>
+    a(
+      {
+        href: hrefWith({ state: tab, start: undefined, id: undefined }),
+        "aria-current": tab === state,
+      },
+      `${capitalized(tab)} `,
+      span(
+        { class: status[tab] > 0 ? `tally ${tab}` : "" },
+        formatCount(status[tab]),
+      ),
+    )
+  );
+  return div({ class: "switch states" }, tabs);
 }
 
 /** The first dead letters of a declaration. `backlogs` are the queues of its tenants. */

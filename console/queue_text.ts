@@ -45,6 +45,9 @@ export function nameOf(queue: Bytes): string {
 
 /** Says why the ready messages of a queue don't run, if they don't. */
 export function stateBadge(status: ListedQueue): ComponentChildren {
+  if (status.isPauseInherited) {
+    return badge("paused for all tenants (inherited)", "warn");
+  }
   if (status.isPaused) return badge("paused", "warn");
   const isDeserted = status.ready > 0 && status.listeners === 0 &&
     !status.isDeclared;

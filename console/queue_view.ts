@@ -8,6 +8,7 @@ import { type ComponentChildren, h, type VNode } from "preact";
 import { useRef } from "preact/hooks";
 import { formatCount } from "../base/encoding/text.ts";
 import type {
+  Inheritable,
   ListedQueue,
   QueueDetails,
 } from "../client/admin/queue_overview.ts";
@@ -17,7 +18,8 @@ import type {
   Schedule,
 } from "../client/client.ts";
 import type { DatabaseInfo } from "../client/databases/databases.ts";
-import { isDeclaration } from "../proto/formats/tenant.ts";
+import { declarationOf, isDeclaration } from "../proto/formats/tenant.ts";
+import { IfAllowed } from "./action.ts";
 import { href, type Parameters } from "./location.ts";
 import {
   addButton,
@@ -28,7 +30,7 @@ import {
   scheduleButtons,
 } from "./queue_actions.ts";
 import { queueCharts } from "./queue_charts.ts";
-import { DeadLetters, Message, Messages } from "./queue_messages.ts";
+import { DeadLetters, Message, Messages, stateTabs } from "./queue_messages.ts";
 import { samplesOf } from "./queue_samples.ts";
 import { queueTable } from "./queue_table.ts";
 import {
@@ -40,20 +42,25 @@ import {
   stateBadge,
   STATES,
 } from "./queue_text.ts";
+import { ALL_KEYS } from "./rights.ts";
 import { durationText, sizeText, timeText } from "./units.ts";
 import {
   ACTIONS_COLUMN,
+  badge,
   card,
   grid,
+  note,
   numberColumn,
   tags,
   useLoad,
   when,
 } from "./view.ts";
 
-const { a, code, span } = tags;
+const { a, code, div, span } = tags;
 
 const POLL = { everyMs: 2000 };
+/** The search for the tenants with messages in a state may read the status of all queues. */
+const SEARCH_POLL = { everyMs: 20_000 };
 /** The view of a declaration shows at most this many tenants. */
 const TENANTS_MAX = 100;
 
@@ -105,18 +112,29 @@ export function QueueView(
 
 /** A queue that is declared for all tenants. The views of the tenants have all messages. */
 export function DeclarationView(
-  { place, database }: { place: QueueAddress; database: DatabaseInfo },
+  { place, database, parameters }: DeclarationProps & {
+    parameters: Parameters;
+  },
 ): ComponentChildren {
   const { loaded, samples } = useDetails(place);
+  const state = STATES.find((known) => known === parameters["state"]);
   const none = "No tenant has dead letters or ready messages.";
   return when(loaded, (response) => [
     summary(place, response),
-    response.status.dead > 0 &&
+    response.status.dead > 0 && (state ?? "dead") === "dead" &&
     h(DeadLetters, { place, backlogs: response.backlogs }),
     card(
-      "Tenants with dead letters or the longest waits",
+      state
+        ? `Tenants with ${state} messages`
+        : "Tenants with dead letters or the longest waits",
       null,
-      queueTable(response.backlogs.slice(0, TENANTS_MAX), { database, none }),
+      div({ class: "bar" }, stateTabs(response.status, state)),
+      state
+        ? h(Tenants, { place, database, state })
+        : queueTable(response.backlogs.slice(0, TENANTS_MAX), {
+          database,
+          none,
+        }),
     ),
     queueCharts(samples),
     listenerCard(
@@ -128,11 +146,32 @@ export function DeclarationView(
   ]);
 }
 
-function summary(
-  place: QueueAddress,
-  { status, settings }: QueueDetails,
-): VNode {
-  const { rateLimit, keep, defaults } = settings;
+interface DeclarationProps {
+  readonly place: QueueAddress;
+  readonly database: DatabaseInfo;
+}
+
+/** The tenants' queues with messages in a state. Their numbers link to these messages. */
+function Tenants(
+  { place, database, state }: DeclarationProps & { state: State },
+): ComponentChildren {
+  const load = async (signal: AbortSignal) => {
+    const options = { state, limit: TENANTS_MAX + 1, signal };
+    return (await queuesIn(place.database)).tenantsWith(place.queue, options);
+  };
+  const none = `No tenant has ${state} messages.`;
+  return when(useLoad(load, [state], SEARCH_POLL), (queues) => [
+    queueTable(queues.slice(0, TENANTS_MAX), { database, none }),
+    queues.length > TENANTS_MAX &&
+    note(
+      "More tenants have such messages. To see one of them, enter its prefix under All queues.",
+    ),
+  ]);
+}
+
+function summary(place: QueueAddress, details: QueueDetails): VNode {
+  const { status, settings: { rateLimit, keep, defaults }, inherited } =
+    details;
   const title = [
     a({ href: href("queues") }, "All queues"),
     " / ",
@@ -140,25 +179,42 @@ function summary(
     " ",
     stateBadge(status),
   ];
+  const declaration = href("queues", {
+    queue: declarationOf(place.queue) ?? "",
+  });
   const tools = [
+    (inherited.size > 0 || status.isPauseInherited) &&
+    h(
+      IfAllowed,
+      { needs: { database: place.database, all: ALL_KEYS } },
+      a({ class: "button", href: declaration }, "For all tenants"),
+    ),
     !isDeclaration(place.queue) && addButton(place),
-    rateLimitButton(place, settings),
-    keepButton(place, settings),
+    rateLimitButton(place, details),
+    keepButton(place, details),
     pauseButton(place, status, status.isPaused ? "primary" : ""),
   ];
+  const marked: Marker = (name, text) =>
+    inherited.has(name) ? [text, " ", badge("inherited")] : text;
   const facts = factList({
     "Tenants with messages": status.tenants && formatCount(status.tenants),
     ...totalsOf(status),
     "Rate limit": rateLimit
-      ? `${formatCount(rateLimit.count)} in ${spanText(rateLimit.perMs)}`
+      ? marked(
+        "rateLimit",
+        `${formatCount(rateLimit.count)} in ${spanText(rateLimit.perMs)}`,
+      )
       : "none",
     "Keeps completed messages": keep
-      ? `${spanText(keep.ageMs)}, up to ${sizeText(keep.bytes)}`
+      ? marked("keep", `${spanText(keep.ageMs)}, up to ${sizeText(keep.bytes)}`)
       : "only their results",
-    ...defaults && defaultsOf(defaults),
+    ...defaults && defaultsOf(defaults, marked),
   });
   return card(title, tools, facts);
 }
+
+/** Adds a badge to the text of a setting if that setting is inherited. */
+type Marker = (name: Inheritable, text: ComponentChildren) => ComponentChildren;
 
 function totalsOf(status: ListedQueue): Record<string, string> {
   return {
@@ -170,13 +226,20 @@ function totalsOf(status: ListedQueue): Record<string, string> {
 
 function defaultsOf(
   { backoffMs, priority, timeLimitMs, keepIdMs }: MessageDefaults,
+  marked: Marker,
 ): Record<string, ComponentChildren> {
   const pauses = backoffMs?.map(spanText).join(", ");
   return {
-    "Default backoff": pauses === "" ? "no retries" : pauses,
-    "Default priority": priority,
-    "Default time limit": timeLimitMs ? spanText(timeLimitMs) : null,
-    "Keeps ids": keepIdMs !== undefined && spanText(keepIdMs),
+    "Default backoff": marked(
+      "backoffMs",
+      pauses === "" ? "no retries" : pauses,
+    ),
+    "Default priority": marked("priority", priority),
+    "Default time limit": timeLimitMs
+      ? marked("timeLimitMs", spanText(timeLimitMs))
+      : null,
+    "Keeps ids": keepIdMs !== undefined &&
+      marked("keepIdMs", spanText(keepIdMs)),
   };
 }
 

@@ -46,7 +46,7 @@ export function Queues(props: PageProps): ComponentChildren {
   }
   const place = { database: database.name, queue };
   if (isDeclaration(queue)) {
-    return h(DeclarationView, { place, database, key: queue });
+    return h(DeclarationView, { place, database, parameters, key: queue });
   }
   return h(QueueView, { place, parameters, key: queue });
 }

@@ -26,7 +26,7 @@ export function isAllowed(need: Need, roles: Roles): boolean {
   const has = (role: string) => roles.some(({ name }) => name === role);
   if (has(ROOT_ROLE)) return true;
   if ("role" in need) return has(need.role);
-  const writable = writableRanges(roles, need.database);
+  const writable = rangesOf(roles, { database: need.database, to: "write" });
   if ("some" in need) {
     return writable.some(({ start, end }) =>
       isBefore(start, need.some.end) && isBefore(need.some.start, end)
@@ -36,11 +36,20 @@ export function isAllowed(need: Need, roles: Roles): boolean {
   return covers(writable, isDeclaration(need.all.start) ? ALL_KEYS : need.all);
 }
 
-/** Sorted by their starts. */
-function writableRanges(roles: Roles, database: string): Range[] {
+/** True if a user may read all keys of a database, and so learns their number and size. */
+export function mayReadAll(roles: Roles, database: string): boolean {
+  return isAllowed({ role: ROOT_ROLE }, roles) ||
+    covers(rangesOf(roles, { database, to: "read" }), ALL_KEYS);
+}
+
+/** The ranges that a user may read or write, sorted by their starts. */
+function rangesOf(
+  roles: Roles,
+  { database, to }: { database: string; to: "read" | "write" },
+): Range[] {
   return roles.flatMap(({ permissions }) => permissions)
     .filter((permission) =>
-      permission.access !== "read" &&
+      (permission.access === to || permission.access === "readWrite") &&
       (permission.database || "default") === database
     )
     .map(({ start, end }) => (

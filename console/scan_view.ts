@@ -49,7 +49,7 @@ const {
 } = tags;
 
 const HINT =
-  `The nodes read every record of the folder and its subfolders, so it needs no index. Write address.city for a nested field. Type 25 for a number, "25" for a text, and 2026-12-25T10:15:00Z for a date. null also finds the records that lack the field.`;
+  `The nodes read every JSON record of the folder and its subfolders, so it needs no index. Write address.city for a nested field. Type 25 for a number, "25" for a text, and 2026-12-25T10:15:00Z for a date. null also finds the records that lack the field.`;
 
 /** The filter in the URL; null if there is none. */
 export function filterOf(parameters: Parameters): FieldFilter | null {
@@ -106,6 +106,8 @@ interface ScanProps extends PageProps {
 /** A scan with its client, and the signal that ends their work when the user leaves. */
 interface OpenScan {
   readonly scan: Scan;
+  /** After the scan: a sentence if the field has had only values of other types. */
+  readonly remarks: readonly string[];
   readonly kv: Client;
   readonly signal: AbortSignal;
 }
@@ -119,16 +121,26 @@ export function ScanResults(props: ScanProps): ComponentChildren {
     signal.throwIfAborted();
     const { start, end } = folderRange(prefix);
     const conditions = [conditionOf(filter)];
-    const scan = new Scan({
+    const remarks: string[] = [];
+    const scan: Scan = new Scan({
       list({ from, ...options }) {
         const records = keysIn({ start: from ?? start, end });
-        return listStored(kv, { ...options, records, conditions, allowStale });
+        // A scan that was continued doesn't know that its first part has found the right type.
+        const onOtherTypes = (sentence: string) =>
+          scan.found.length === 0 && remarks.push(sentence);
+        return listStored(kv, {
+          ...options,
+          records,
+          conditions,
+          allowStale,
+          onOtherTypes,
+        });
       },
       onProgress: () => setRound((round) => round + 1),
     });
     signal.addEventListener("abort", () => scan.stop());
     void scan.run();
-    return { scan, kv, signal };
+    return { scan, remarks, kv, signal };
   }, [database.name, prefix, filter, allowStale]);
   return when(loaded, (open) => h(Matches, { ...props, ...open }));
 }
@@ -172,6 +184,7 @@ function Matches(props: ScanProps & OpenScan): ComponentChildren {
           button({ onClick: () => void scan.run() }, "Continue"),
     ),
     error && p({ class: "state failed", role: "alert" }, error.message),
+    props.remarks.map((text) => p({ class: "banner" }, text)),
     alert,
     leftOut && note(leftOut),
     h(Records, { page, start, folder, summary: "", none, sorting: new Map() }),

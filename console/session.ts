@@ -3,7 +3,8 @@
  *
  * A token can outlive its page: in a duplicated tab, in a tab that shows another site for now, and
  * in a page that the browser keeps for its Back button. So each sign-out leaves a new mark in the
- * storage that all tabs share, and a token counts only with the mark of its sign-in.
+ * storage that all tabs share, and a token counts only with the mark of its sign-in. Each tab then
+ * logs its own token out at the nodes (`sign_out.ts`).
  *
  * @module
  */
@@ -20,9 +21,14 @@ function currentToken(): string {
   return sessionStorage.getItem("token") ?? "";
 }
 
+const storedToken = sessionStorage.getItem("token") ?? "";
+const token = currentToken();
+
 /** The login with which this page was loaded. After `begin` or `end`, load the page again. */
 export const session = {
-  token: currentToken(),
+  token,
+  /** The token that a sign-out has ended while this tab showed another site; otherwise empty. */
+  endedToken: token === "" ? storedToken : "",
   user: sessionStorage.getItem("user") ?? "",
   begin(user: string, token: string): void {
     sessionStorage.setItem("user", user);

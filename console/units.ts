@@ -4,6 +4,8 @@
  * @module
  */
 
+import { CLIENT_LIMITS } from "../base/client_limits.ts";
+import { formatCount } from "../base/encoding/text.ts";
 import { SIZE_FORM, typedBytes } from "../base/encoding/typed_size.ts";
 
 /** Formats a size: `512 B`, `1.5 MiB`. */
@@ -20,6 +22,16 @@ export function bytesOf(text: string): number {
   const bytes = typedBytes(text);
   if (bytes === null) throw new Error(`Enter ${SIZE_FORM}, not ${text}.`);
   return bytes;
+}
+
+/** Reads the seconds that the user has typed for `what`. A node would state its limit in ms. */
+export function msOf(seconds: string, what: string): number {
+  const max = CLIENT_LIMITS.leaseTtlMsMax / 1000;
+  const number = Number(seconds);
+  if (number >= 1 && number <= max) return Math.ceil(1000 * number);
+  throw new Error(
+    `${what} must be 1 to ${formatCount(max)} seconds, not ${seconds}.`,
+  );
 }
 
 /** Formats a duration in a single unit: `45 s`, `12 min`, `3 h`, `2 d`. */

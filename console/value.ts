@@ -11,16 +11,21 @@
 import { h, type VNode } from "preact";
 import { useState } from "preact/hooks";
 import { fromLatin1 } from "../base/encoding/latin1.ts";
-import { decodeUtf8, escaped, printable } from "../base/encoding/text.ts";
+import { decodeUtf8, printable } from "../base/encoding/text.ts";
 import { LowLevel } from "../client/low_level.ts";
 import {
   deadlineOf,
   isDeadline,
   type LeaseOrDeadline,
 } from "../proto/formats/deadline.ts";
-import { commandLine, UNTYPABLE } from "./action.ts";
+import { commandLine } from "./action.ts";
 import { type Bytes, node, type ShownEntry, toShown } from "./api.ts";
-import { commandText, denoKvText, wholeCharacters } from "./display.ts";
+import {
+  commandText,
+  denoKvText,
+  txnWord,
+  wholeCharacters,
+} from "./display.ts";
 import { useTimeLeftMs } from "./expiry.ts";
 import { useUnsavedText } from "./navigation.ts";
 import { sizeText, timeText } from "./units.ts";
@@ -277,13 +282,6 @@ function saveCommand(
     then: `put ${key} ${value}${lease ? ` --lease ${lease}` : ""}`,
     database,
   });
-}
-
-/** A word of `dkv txn`, which takes only text, and not the text form of a Deno KV key. */
-function txnWord(bytes: Bytes | null): string {
-  const text = bytes === null ? null : decodeUtf8(fromLatin1(bytes));
-  if (text === null) return UNTYPABLE;
-  return /^\w[\w./:-]*$/.test(text) ? text : escaped(JSON.stringify(text));
 }
 
 /** Says what becomes of the TTL or lease that a key had when its edit began; empty if nothing. */

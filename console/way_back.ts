@@ -1,41 +1,55 @@
 /**
- * The result of a delete of many keys, with the link that brings them back.
+ * The link with which a user takes back a delete of many keys, or a revert.
  *
  * @module
  */
 
 import type { VNode } from "preact";
+import type { Progress } from "./action.ts";
 import type { Bytes } from "./api.ts";
 import { href } from "./location.ts";
 import { tags } from "./view.ts";
 
-/** Encloses all batches of a delete. Times are in Unix milliseconds, by the clocks of the nodes. */
-interface DeletePeriod {
+/** Encloses all batches of a change. Times are in Unix milliseconds, by the clocks of the nodes. */
+export interface ChangePeriod {
+  readonly database: string;
+  /** One key, which then counts instead of `prefix`. */
+  readonly key?: Bytes | undefined;
   readonly prefix: Bytes;
-  /** The last moment before the delete. */
+  /** The last moment before the change. */
   readonly atMs: number;
   /** That moment as a revision, which then counts instead of `atMs`. */
   readonly revision?: number;
-  /** Null for no end. */
-  readonly untilMs: number | null;
+  /** Default: no end. */
+  readonly untilMs?: number | undefined;
+}
+
+/** A link to the changes of a period, or only to its deletes. */
+export function historyLink(
+  { database, key, prefix, atMs, revision, untilMs }: ChangePeriod,
+  view?: "deleted",
+): VNode {
+  const url = href("history", {
+    database,
+    ...key === undefined ? { prefix } : { key },
+    view,
+    at: String(atMs),
+    revision: revision ? String(revision) : undefined,
+    until: untilMs?.toString(),
+  });
+  return tags.a({ href: url }, "the history");
 }
 
 /**
- * `deleted` is such as `3 keys`. The link selects only deleted keys, so that a revert leaves alone
- * what programs have written meanwhile.
+ * The link selects only deleted keys, so that a revert leaves alone what programs have written
+ * meanwhile.
  */
-export function wayBack(
-  deleted: string,
-  { prefix, atMs, revision, untilMs }: DeletePeriod,
-): VNode {
-  const url = href("history", {
-    prefix,
-    view: "deleted",
-    at: String(atMs),
-    revision: revision?.toString(),
-    until: untilMs?.toString(),
-  });
-  const link = tags.a({ href: url }, "the history");
-  const text = `${deleted} deleted. You can bring them back from `;
-  return tags.p(null, text, link, ".");
+export function wayBackOfDelete(period: ChangePeriod): VNode {
+  const link = historyLink(period, "deleted");
+  return tags.p(null, "You can bring them back from ", link, ".");
+}
+
+/** The result of an action that has done all its steps. */
+export function finishedView({ done, wayBack }: Progress) {
+  return [tags.p(null, `${done}.`), wayBack(true)];
 }

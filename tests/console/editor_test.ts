@@ -129,7 +129,103 @@ Deno.test("console: values of V8 look as in Deno", async () => {
   );
   const circle: unknown[] = [];
   circle.push(circle);
-  assertEquals(v8Text(await serialized(circle)), "[ [an object from above] ]");
+  assertEquals(v8Text(await serialized(circle)), "[ [Circular] ]");
+  assertEquals(v8Text(await serialized("\ud800")), '"\\ud800"');
+  const resizable = new ArrayBuffer(2, { maxByteLength: 8 });
+  assertEquals(
+    v8Text(
+      await serialized([new Uint8Array(resizable), new DataView(resizable, 1)]),
+    ),
+    "[ Uint8Array(2) [ 0, 0 ], DataView(1) [ 0 ] ]",
+  );
+});
+
+const VIEW_TYPES = [
+  ...[
+    Int8Array,
+    Uint8Array,
+    Uint8ClampedArray,
+    Int16Array,
+    Uint16Array,
+    Int32Array,
+  ],
+  ...[
+    Uint32Array,
+    Float16Array,
+    Float32Array,
+    Float64Array,
+    BigInt64Array,
+    BigUint64Array,
+  ],
+];
+
+/** Makes a value, which may contain values that were made before, and views of one buffer. */
+type Maker = (earlier: readonly unknown[], buffer: ArrayBuffer) => unknown;
+
+function makers(): fc.Arbitrary<Maker> {
+  const scalar = fc.oneof(
+    fc.constantFrom(undefined, null, /a+/gi),
+    fc.boolean(),
+    fc.integer(),
+    fc.double(),
+    fc.bigInt(),
+    fc.date(),
+    fc.stringMatching(/^[a-zü日]{0,4}$/),
+    fc.oneof(fc.boolean(), fc.integer(), fc.bigInt()).map(Object),
+  );
+  const containers: ((items: unknown[]) => unknown)[] = [
+    (items) => items,
+    (items) => new Set(items),
+    (items) => new Map(items.map((item, at) => [item, items.at(-at)])),
+    (items) => Object.fromEntries(items.map((item, at) => [`f${at}`, item])),
+  ];
+  return fc.oneof(
+    scalar.map((value): Maker => () => value),
+    fc.tuple(fc.constantFrom(...VIEW_TYPES), fc.nat(2), fc.nat(2)).map(
+      ([View, start, length]): Maker => (_, buffer) =>
+        new View(buffer, 8 * start, length),
+    ),
+    fc.tuple(
+      fc.constantFrom(...containers),
+      fc.array(fc.nat(), { maxLength: 3 }),
+    ).map(
+      ([contain, picks]): Maker => (earlier) =>
+        contain(picks.map((pick) => earlier[pick % earlier.length])),
+    ),
+  );
+}
+
+Deno.test("console: random values of V8 with shared parts look as Deno reads them", async () => {
+  const inOneLine = (text: string) => text.replace(/\s+/g, " ");
+  const whole = {
+    depth: Infinity,
+    iterableLimit: Infinity,
+    compact: false,
+    trailingComma: false,
+  };
+  await fc.assert(
+    fc.asyncProperty(
+      fc.array(makers(), { maxLength: 8 }),
+      fc.uint8Array({ minLength: 32, maxLength: 32 }),
+      async (all, bytes) => {
+        const { buffer } = Uint8Array.from(bytes);
+        const values: unknown[] = [];
+        for (const make of all) values.push(make(values, buffer));
+        assertEquals(
+          inOneLine(v8Text(await serialized(values))!),
+          inOneLine(Deno.inspect(structuredClone(values), whole)),
+        );
+      },
+    ),
+    runs(1000),
+  );
+});
+
+Deno.test("console: the repetitions in a value of V8 have a limit", async () => {
+  let value: unknown = "leaf";
+  for (let depth = 0; depth < 40; depth++) value = [value, value];
+  const text = v8Text(await serialized(value))!;
+  assert(text.includes("not shown again") && text.length < 10_000_000);
 });
 
 Deno.test("console: a damaged value of V8 is shown or refused, but never throws", async () => {

@@ -15,6 +15,7 @@ import {
   chromium,
   type Locator,
   type Page,
+  type Route,
 } from "npm:playwright-core@1.66.1";
 
 export type { Browser, Page };
@@ -207,6 +208,39 @@ export class Tab implements AsyncDisposable {
     const [question] = await Promise.all([answered, cause()]);
     this.#expectsQuestion = false;
     return question;
+  }
+
+  /**
+   * Holds back the page's calls of a method from the `nth` on, counted from 1, so that a scenario
+   * can interfere at a known point. `reached` resolves when the page has made that call.
+   */
+  async hold(
+    method: string,
+    nth: number,
+  ): Promise<{ reached: Promise<void>; release(): Promise<void> }> {
+    const reached = Promise.withResolvers<void>();
+    const pattern = `**/${method}`;
+    let held: Route[] | null = [];
+    let calls = 0;
+    await this.page.route(pattern, async (route) => {
+      if (++calls < nth || held === null) return await route.continue();
+      held.push(route);
+      reached.resolve();
+    });
+    const release = async () => {
+      const routes = held!;
+      held = null;
+      await Promise.all(routes.map((route) => route.continue()));
+      await this.page.unroute(pattern);
+    };
+    return { reached: reached.promise, release };
+  }
+
+  /** Forgets the errors that the browser has logged for calls without a connection. */
+  excuseFailedCalls(): void {
+    const others = this.problems.splice(0)
+      .filter((problem) => !problem.includes("net::ERR_"));
+    this.problems.push(...others);
   }
 
   async signIn(user: string, password: string): Promise<void> {

@@ -5,34 +5,12 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import type { Client } from "../../../client/client.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { launch, type Page, Tab } from "./browser.ts";
 import type { Scenarios } from "./setting.ts";
-
-async function putRecords(
-  kv: Client,
-  { prefix, count }: { prefix: string; count: number },
-): Promise<void> {
-  for (let first = 0; first < count; first += 1000) {
-    const batch = kv.atomic();
-    for (let at = first; at < Math.min(first + 1000, count); at++) {
-      batch.put(`${prefix}${at}`, `{"state":"${at % 10 ? "old" : "new"}"}`);
-    }
-    await batch.commit();
-  }
-}
-
-/** Opens the editor of a key, and replaces its text. */
-async function edit(tab: Tab, { key, text }: { key: string; text: string }) {
-  await tab.go(`keys?key=${key}`);
-  await tab.see(key, tab.page.locator("h2"));
-  await tab.press("Edit");
-  await tab.page.getByRole("textbox", { name: "Value" }).press("Control+a");
-  await tab.page.keyboard.press("Delete");
-  await tab.page.keyboard.insertText(text);
-}
+import { edit, putRecords } from "./steps.ts";
 
 /** The buttons of the page's content, after a text has appeared. */
 async function buttonsWith(tab: Tab, text: string): Promise<string[]> {
@@ -84,6 +62,23 @@ export const MISHAPS: Scenarios = {
       return other;
     };
     const [beside, away] = [await another(), await another()];
+    const tokens = await Promise.all(
+      [page, beside, away].map((each) =>
+        each.evaluate<string>("sessionStorage.token")
+      ),
+    );
+    const responseTo = async (token: string, nodeId: string) => {
+      const response = await page.request.post(
+        `${cluster.httpUrl(nodeId)}/kvstore.v1.Databases/ListDatabases`,
+        // One empty message.
+        {
+          headers: { token, "content-type": "application/grpc-web" },
+          data: Buffer.alloc(5),
+        },
+      );
+      return JSON.stringify(response.headers()) + await response.text();
+    };
+    assertMatch(await responseTo(tokens[0]!, "node2"), /grpc-status: ?0/);
     await leave(away);
     // The control: Back shows the very page that was left, with all that it has in memory.
     await run(page, "globalThis.isKept = true");
@@ -98,6 +93,11 @@ export const MISHAPS: Scenarios = {
     await run(page, "history.go(-2)");
     await run(away, "history.back()");
     for (const each of [page, beside, away]) await until(each, SHOWS_FORM);
+    for (const nodeId of cluster.ids) {
+      for (const token of tokens) {
+        assertMatch(await responseTo(token, nodeId), /AUTH_TOKEN_INVALID/);
+      }
+    }
     await kv.delete("secret");
   },
 
@@ -119,6 +119,11 @@ export const MISHAPS: Scenarios = {
     await tab.act(/^Revert/, "Revert");
     await tab.see(/^2,700 keys reverted\.$/);
     await tab.press("Close");
+    await tab.see("Nothing is left to revert.");
+    assertEquals(
+      await tab.page.getByRole("button", { name: /^Revert/ }).count(),
+      0,
+    );
     assertEquals(await kv.count({ prefix: "leads/" }), 2999);
     assertEquals((await kv.get("leads/meanwhile"))?.version, 1);
     await kv.indexes.drop(index);
@@ -150,7 +155,7 @@ export const MISHAPS: Scenarios = {
     const long = `It's a "long" $HOME \\ notice,\n  ${
       "ü and so on ".repeat(30)
     }`;
-    for (const text of [long, "--ttl"]) {
+    for (const text of [long, "--ttl", "-"]) {
       await edit(tab, { key: "notice", text });
       const command = tab.page.locator(".command code");
       await tab.see(text.slice(-5).trim(), command);
@@ -222,7 +227,7 @@ export const MISHAPS: Scenarios = {
     await tab.signIn("rita", "fig");
     const CHANGING =
       /^(New|Edit|TTL|Rename|Delete|Drop|Revert|Pause|Add|Keep|Rate|Cancel|Quota|Drain|Remove|Run)/;
-    const offered = async () => {
+    const offered = async ({ mayWrite }: { mayWrite: boolean }) => {
       const all = [];
       for (
         const [place, text] of [
@@ -234,6 +239,8 @@ export const MISHAPS: Scenarios = {
         ] as const
       ) {
         await tab.go(place);
+        // The button Revert appears only after a dry run.
+        if (mayWrite && place.startsWith("history")) await tab.see(/^Revert$/);
         all.push(...await buttonsWith(tab, text));
       }
       return [...new Set(all.filter((text) => CHANGING.test(text)))].sort();
@@ -242,12 +249,12 @@ export const MISHAPS: Scenarios = {
     await dkv("dkv role grant reading read-write --prefix notes/");
     await tab.go("keys?key=notes/a");
     await tab.see("Rename");
-    assertEquals(await offered(), ["New key"]);
+    assertEquals(await offered({ mayWrite: false }), ["New key"]);
     await dkv("dkv role grant reading read-write --prefix books/");
     await tab.go("keys?key=books/a");
     await tab.see("Rename");
     assertEquals(
-      (await offered()).join(),
+      (await offered({ mayWrite: true })).join(),
       "Delete,Drop,Edit,New index,New key,Pause,Rename,Revert,TTL",
     );
     await dkv("dkv user del rita");

@@ -5,7 +5,13 @@
  */
 
 import { serialize } from "node:v8";
-import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertLess,
+  assertMatch,
+  assertRejects,
+} from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
 import { Admin } from "../../../client/admin.ts";
 import { encodeKey } from "../../../proto/formats/denokv_key.ts";
@@ -20,7 +26,9 @@ import { eventually, TestCluster } from "../../harness/cluster.ts";
 import { run } from "../../harness/dkv.ts";
 import { bytes } from "../../harness/load.ts";
 import { type Browser, NARROW, Tab } from "./browser.ts";
+import { INTERRUPTIONS } from "./interruptions.ts";
 import { MISHAPS } from "./mishaps.ts";
+import { PLAIN_WORDS } from "./plain_words.ts";
 import type { Scenarios, Setting } from "./setting.ts";
 
 const MARKUP = "<b id=stored>bold";
@@ -161,6 +169,22 @@ const SCENARIOS: Scenarios = {
     assertLess(await tab.transferredBytes(), 200_000);
     assertEquals(await tab.page.evaluate(CURVE_BY_NINTH), "x   x   x");
     await tab.assertAccessible();
+  },
+
+  async "TLS: all calls are encrypted, and a browser checks the certificate"(
+    { cluster, tab },
+  ) {
+    const url = cluster.httpUrl("node1");
+    await tab.go("");
+    const call = await tab.page.waitForResponse(/Cluster\/Status$/);
+    assertEquals((await call.securityDetails())?.protocol, "TLS 1.3");
+    await using wary = await tab.page.context().browser()!.newContext();
+    const page = await wary.newPage();
+    await assertRejects(
+      () => page.goto(url),
+      Error,
+      "ERR_CERT_AUTHORITY_INVALID",
+    );
   },
 
   async "see a warning of dkv status"({ kv, tab }) {
@@ -553,6 +577,70 @@ const SCENARIOS: Scenarios = {
     await kv.deleteRange({ prefix: "tasks/" });
   },
 
+  async "create an index of words, and search it"({ kv, tab, dkv }) {
+    for (let at = 10; at < 70; at++) {
+      const body = at % 2 ? "Le café coule" : "It jams";
+      await kv.put(
+        `tickets/${at}`,
+        JSON.stringify({ subject: "Printer", body, at }),
+      );
+    }
+    const found = tab.page.getByRole("link", { name: /^tickets\/\d/ });
+    for (
+      const [fields, first, last] of [["", 11, 69], ["-at", 69, 11]] as const
+    ) {
+      await tab.go("keys?folder=tickets/");
+      await tab.act("New index", "Create", {
+        Name: "text",
+        Words: "subject, body",
+        Fields: fields,
+      });
+      await tab.see("words of subject and body");
+      await tab.follow("Search text");
+      await tab.see("finds 60 records");
+      await tab.fill("Search for words", "printer CAFE cou");
+      await tab.press("Find");
+      await tab.see("finds 30 records");
+      await found.nth(24).waitFor();
+      assertEquals(await found.first().innerText(), `tickets/${first}`);
+      assertEquals(
+        await tab.page.getByRole("button", { name: /^Delete/ }).count(),
+        0,
+      );
+      await tab.assertAccessible();
+      await tab.press("Next page");
+      await tab.see(`tickets/${last}`);
+      assertEquals(await found.count(), 5);
+      const command = await tab.page.locator(".command code").innerText();
+      assertMatch(
+        await dkv(`${command} --keys-only`),
+        RegExp(`^tickets/${first}\\n(.*\\n){29}$`),
+      );
+      await tab.act("Drop the index text", "Drop", { "to confirm": "text" });
+      await tab.see("There are no indexes for this folder");
+    }
+    await kv.deleteRange({ prefix: "tickets/" });
+  },
+
+  async "find all of a delete whose batches an index of words has kept small"(
+    { kv, tab },
+  ) {
+    const prefix = "essays/";
+    const index = await kv.indexes.create({
+      prefix,
+      name: "text",
+      words: ["body"],
+    });
+    const body = Array.from({ length: 400 }, (_, at) => `word${at}`).join(" ");
+    for (let at = 0; at < 14; at++) {
+      await kv.put(prefix + at, JSON.stringify({ body }));
+    }
+    await kv.deleteRange({ prefix });
+    await tab.go(`history?prefix=${prefix}`);
+    await tab.see("0 created, 0 changed, 14 deleted");
+    await kv.indexes.drop(index);
+  },
+
   async "create an index with a descending field, and sort by its column"(
     { kv, tab, dkv },
   ) {
@@ -737,7 +825,7 @@ const SCENARIOS: Scenarios = {
       (_, at) => `t${at < 20 ? at : 0}/${at}`,
     );
     await Promise.all(keys.map((key) => wide.put(key, "")));
-    const { period } = await wide.deleteRange({ prefix: "t" });
+    const { period } = await wide.deleteRange({ prefix: "t", partial: true });
     await wide.put("t1/new", "");
     await tab.go(`history?database=wide&prefix=t&at=${+period!.since - 1}`);
     await tab.see(/^1 created/);
@@ -1065,6 +1153,8 @@ const SCENARIOS: Scenarios = {
   },
 
   ...MISHAPS,
+  ...PLAIN_WORDS,
+  ...INTERRUPTIONS,
 
   async "a surprise: both other nodes freeze"({ cluster, tab }) {
     const others = ["node2", "node3"];
@@ -1139,12 +1229,8 @@ const SCENARIOS: Scenarios = {
       await tab.checkClipping();
     }
     await tab.see("No response from this node.");
-    // The browser logs each request that fails.
     await tab.page.goto("about:blank");
-    const others = tab.problems.splice(0).filter((one) =>
-      !one.includes("net::ERR_")
-    );
-    assertEquals(others, []);
+    tab.excuseFailedCalls();
   },
 };
 
@@ -1157,8 +1243,8 @@ async function argumentsOf(command: string): Promise<string[]> {
 }
 
 /**
- * Runs the scenario that signs in, and all scenarios whose names contain `filter`. Prints `ok NAME`
- * after each scenario, and throws at the first failure.
+ * Runs the scenario that signs in, and all scenarios whose names contain `filter`, or one of its
+ * parts between `|`. Prints `ok NAME` after each scenario, and throws at the first failure.
  */
 export async function runScenarios(
   browser: Browser,
@@ -1174,9 +1260,11 @@ export async function runScenarios(
       cluster.path("data/certs/admin"),
       "--timeout=30s",
     ];
-    const words = (await argumentsOf(command)).concat(
-      command.includes("--verify") ? [] : flags,
-    );
+    // The flags come first, because a command may have operands after `--`.
+    const words = [
+      ...command.includes("--verify") ? [] : flags,
+      ...await argumentsOf(command),
+    ];
     const env = { DKV_ENDPOINTS: cluster.addresses.join() };
     const { code, out, err } = await run(words, { env, ...input && { input } });
     assertLess(code, 2, err);
@@ -1193,7 +1281,8 @@ export async function runScenarios(
   const open = (nodeId: string) => openUrl(cluster.httpUrl(nodeId));
   await using tab = await open("node1");
   for (const [name, scenario] of Object.entries(SCENARIOS)) {
-    if (!name.includes(filter) && !name.startsWith("sign in")) continue;
+    const isChosen = filter.split("|").some((part) => name.includes(part));
+    if (!isChosen && !name.startsWith("sign in")) continue;
     // The node of this tab may be the one that is killed.
     if (name.includes("killed")) await tab.page.goto("about:blank");
     try {

@@ -1,0 +1,35 @@
+/**
+ * The prefixes for which the pages can't offer all that they offer for a folder of records.
+ *
+ * @module
+ */
+
+import type { VNode } from "preact";
+import { lacksSeparator } from "../client/calls/separator.ts";
+import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
+import { denoKvParts } from "../proto/formats/folder.ts";
+import type { Bytes } from "./api.ts";
+import { keyText } from "./display.ts";
+import { note } from "./view.ts";
+
+/** True if the keys with a prefix have values of Deno KV, in which nodes find no fields. */
+export function isOfDenoKv(prefix: Bytes): boolean {
+  return prefix === "denokv/" || parseEntryKey(prefix) !== null;
+}
+
+/** True for a prefix such as `user/1`, which also selects the keys of its neighbour `user/10`. */
+export function isPartial(prefix: Bytes): boolean {
+  return lacksSeparator(prefix) && denoKvParts(prefix).length === 0;
+}
+
+/** Says why a page doesn't offer to change the keys with a prefix; null if it may offer that. */
+export function partialPrefixNote(
+  prefix: Bytes,
+  verb: "delete" | "revert",
+): VNode | null {
+  if (!isPartial(prefix)) return null;
+  const text = keyText(prefix);
+  return note(
+    `To ${verb} keys, enter a prefix that ends in / or :, because ${text} also selects keys such as ${text}0. If you mean those too, use the command line with --partial.`,
+  );
+}

@@ -1,0 +1,188 @@
+/**
+ * The revert on the page History: its preview, its work and its result.
+ *
+ * @module
+ */
+
+import { type ComponentChildren, h } from "preact";
+import { useState } from "preact/hooks";
+import { toLatin1 } from "../base/encoding/latin1.ts";
+import { counted, formatCount } from "../base/encoding/text.ts";
+import { type Diff, History, type RevertResult } from "../client/history.ts";
+import type { Action, Progress, Work } from "./action.ts";
+import { type Bytes, keysIn, node, type Range } from "./api.ts";
+import { commandText, keyText, keyView, keyWord } from "./display.ts";
+import { BATCH_TIMEOUT_MS } from "./last_change.ts";
+import { isPartial } from "./prefixes.ts";
+import { timeText } from "./units.ts";
+import { tags, useLoad } from "./view.ts";
+import { historyLink } from "./way_back.ts";
+
+const { li, p, ul } = tags;
+
+const REFUSED_KEYS_SHOWN = 10;
+
+/** The keys and moments that the URL selects. Times are in Unix milliseconds. */
+export interface Selection {
+  /** Undefined for a prefix. */
+  readonly key: Bytes | undefined;
+  readonly prefix: Bytes;
+  readonly range: Range;
+  readonly database: string;
+  readonly atMs: number;
+  /** The revision of the first state; 0 if `atMs` selects that state instead. */
+  readonly revision: number;
+  /** The time of the second state; 0 for now. */
+  readonly untilMs: number;
+  /** True to compare and revert only the keys whose newest change is a delete. */
+  readonly deletedOnly: boolean;
+}
+
+/** A selection whose two moments have been resolved to revisions. */
+export interface Span extends Selection {
+  readonly diff: Diff;
+  /** Reverts `diff`. Throws if the database was replaced while the dialog was open. */
+  readonly revert: Diff["revert"];
+  /** The time of the second state. Unlike in a selection, it is never 0. */
+  readonly untilMs: number;
+}
+
+export function fromText({ revision, atMs }: Span): string {
+  return revision ? `revision ${revision}` : timeText(atMs);
+}
+
+/**
+ * Says why a revert would change no key, as after an earlier revert; empty if it may change one.
+ * The page's period is fixed, so its list of changes stays the same after a revert.
+ */
+export async function whyNoRevert(
+  span: Span,
+  signal: AbortSignal,
+): Promise<string> {
+  const found = new AbortController();
+  try {
+    const result = await span.revert({
+      dryRun: true,
+      signal: AbortSignal.any([signal, found.signal]),
+      onProgress: (reverted) => reverted > 0 && found.abort(),
+    });
+    if (result.reverted > 0) return "";
+    return `Nothing is left to revert. ${
+      remarksOf(result) || "These keys have their earlier state again."
+    }`;
+  } catch {
+    // The dry run has ended at its first key, or has failed, which the dialog will explain.
+    return "";
+  }
+}
+
+export function revertAction(span: Span): Action {
+  const { key, prefix, database, atMs, revision, untilMs } = span;
+  const operands = key === undefined ? [] : [keyWord(key)];
+  const options = {
+    deleted: span.deletedOnly,
+    prefix: key === undefined && keyWord(prefix),
+    partial: key === undefined && isPartial(prefix),
+    revision: revision > 0 && String(revision),
+    at: revision === 0 && new Date(atMs).toJSON(),
+    until: new Date(untilMs).toJSON(),
+    database,
+  };
+  return {
+    title: span.deletedOnly
+      ? "Revert the deletes"
+      : `Revert to ${fromText(span)}`,
+    verb: "Revert",
+    needs: { database, some: span.range },
+    about: h(RevertPreview, { span }),
+    isDestructive: true,
+    ...span.range.start === "" && { confirmation: "all" },
+    command: () => commandText("revert", operands, options),
+    run: (_, work) => revert(span, work),
+  };
+}
+
+async function revert(
+  span: Span,
+  { report, signal }: Work,
+): Promise<ComponentChildren> {
+  const { database, key, prefix, range } = span;
+  report({ done: "0 keys reverted", wayBack: () => null });
+  const limits = { signal, timeoutMs: BATCH_TIMEOUT_MS };
+  const history = new History(await node.client(database));
+  const before = await history.bounds({ ...keysIn(range), ...limits });
+  const { nowMs: atMs, revision } = before;
+  const link = historyLink({ database, key, prefix, atMs, revision });
+  const wayBack = ["You can take this revert back from ", link, "."];
+  const progressAt = (reverted: number): Progress => ({
+    done: `${counted(reverted, "key")} reverted`,
+    wayBack: (isExact) =>
+      (reverted > 0 || !isExact) &&
+      p(null, "To finish, close this dialog, and revert again. ", wayBack),
+  });
+  report(progressAt(0));
+  const result = await span.revert({
+    ...limits,
+    onProgress: (reverted) => report(progressAt(reverted)),
+  });
+  const items = result.refused.slice(0, REFUSED_KEYS_SHOWN)
+    .map(({ keyBytes, error }) =>
+      li(null, keyView(toLatin1(keyBytes)), `: ${error.message}`)
+    );
+  return [
+    p(null, outcomeText(result, "reverted")),
+    items.length > 0 && ul(null, items),
+    result.reverted > 0 && p(null, wayBack),
+  ];
+}
+
+function RevertPreview({ span }: { span: Span }): ComponentChildren {
+  const [counting, onProgress] = useState(0);
+  const { data, error } = useLoad(
+    (signal) => span.revert({ signal, dryRun: true, onProgress }),
+    [],
+  );
+  const text = error?.message ??
+    (data
+      ? outcomeText(data, "will be reverted")
+      : `counting… ${counted(counting, "key")} so far`);
+  const { key, prefix, database } = span;
+  const folder = prefix
+    ? `the keys that start with ${keyText(prefix)}`
+    : "all keys";
+  const keys = key === undefined ? folder : keyText(key);
+  const doubt = data && data.reverted > data.deleted
+    ? " An index may refuse some records, which this count can't foresee. The result names them."
+    : "";
+  return `For ${keys} in ${database}: ${text}${doubt}`;
+}
+
+/** The numbers of a revert in words. `verb` completes the first sentence. */
+function outcomeText(result: RevertResult, verb: string): string {
+  const { reverted, deleted } = result;
+  const deletes = deleted > 0
+    ? `; ${formatCount(deleted)} of them deleted`
+    : "";
+  return `${counted(reverted, "key")} ${verb}${deletes}. ${remarksOf(result)}`
+    .trimEnd();
+}
+
+/** What a revert leaves alone; empty if nothing. */
+function remarksOf(
+  { conflicts, recreated, skipped, refused, leftOut }: RevertResult,
+): string {
+  const changedLater = conflicts - (recreated?.count ?? 0);
+  return [
+    changedLater > 0 &&
+    `${changedLater} left alone because of changes after the selected period.`,
+    recreated &&
+    `${recreated.count} created again within the period. The list of deleted keys shows the old values.`,
+    skipped > 0 &&
+    `${skipped} left alone because the key has a lease, its old value has expired, or it is too large.`,
+    ...leftOut.map(({ description }) =>
+      `A revert changes only keys, so it leaves out ${description}.`
+    ),
+    refused.length > 0 &&
+    `${refused.length} refused by an index, or because a tenant was erased.`,
+  ].filter(Boolean).join(" ");
+}
