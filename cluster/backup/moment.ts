@@ -55,19 +55,34 @@ export interface Period {
  * One interpretation of the requested time: the entries before and after it, assuming that the time
  * was read from the clocks of one era.
  */
-interface Reading extends Boundary {
-  /** How far these clocks were ahead of the current clocks. */
-  readonly aheadMs: number;
-  /** The revision at that time; undefined if the time is outside of the period. */
-  readonly revision: number | undefined;
-  /** True if the time falls into the era itself, so that the era's clocks really showed it. */
-  readonly isShown: boolean;
-  /**
-   * How much of the time between the two entries passed without a leader. A leader would have
-   * noticed if the clocks had jumped forward; without a leader, such a jump looks like an outage.
-   */
-  readonly unobservedMs: number;
-}
+type Reading =
+  & Boundary
+  & {
+    /** How far these clocks were ahead of the current clocks. */
+    readonly aheadMs: number;
+    /**
+     * How much of the time between the two entries passed without a leader. A leader would have
+     * noticed if the clocks had jumped forward; without a leader, such a jump looks like an outage.
+     */
+    readonly unobservedMs: number;
+  }
+  & (
+    /** By these clocks, the time is before or after the period. */
+    | { readonly kind: "outside" }
+    /** These clocks would have shown the time in another era, had they not jumped. */
+    | { readonly kind: "extrapolated"; readonly revision: number }
+    /** The time falls into the era itself. */
+    | { readonly kind: "shown"; readonly revision: number }
+  );
+
+/**
+ * What a reading is worth. `certain`: clocks that can be trusted have shown the time. `doubtful`:
+ * other clocks have shown it. `none`: nothing proves that these clocks have ever shown it.
+ *
+ * If some readings are certain and none is doubtful, the certain ones must agree. Otherwise, all
+ * readings must agree.
+ */
+type Evidence = "certain" | "doubtful" | "none";
 
 /**
  * The entries before and after a Unix time. The caller checks that the period has the time.
@@ -78,8 +93,44 @@ export function* findMoment(
   timeMs: number,
   period: Period,
 ): TimelineSearch<Boundary> {
+  const { readings, setBackAt } = yield* readInEachEra(timeMs, period);
+  const { certain, doubtful } = Object.groupBy(
+    readings,
+    (reading) => evidenceOf(reading, { readings, period }),
+  );
+  const isDecided = certain !== undefined && doubtful === undefined;
+  const deciding = isDecided ? certain : readings;
+  const last = deciding.at(-1)!;
+  // By revision; null stands for a time outside of the period.
+  const candidates = new Map<number | null, string>();
+  // Clocks that were set back while no node was running hide how long that outage lasted. A time
+  // that the other readings place before or after the outage may therefore lie within the outage.
+  if (!isDecided && last.kind !== "outside") {
+    for (const revision of setBackAt) {
+      candidates.set(
+        revision,
+        `revision ${revision}, when the clocks were set back`,
+      );
+    }
+  }
+  for (const reading of deciding) {
+    candidates.set(revisionOf(reading), textOf(reading));
+  }
+  if (candidates.size === 1) return last;
+  const time = new Date(timeMs).toJSON();
+  throw new DkvError(
+    "TIME_AMBIGUOUS",
+    `The clocks of the nodes have jumped, so in ${period.name}, ${time} may be ` +
+      [...candidates.values()].slice(-CANDIDATES_MAX).join(", or "),
+  );
+}
+
+/** One reading for each era, oldest first, and the revisions at which the clocks were set back. */
+function* readInEachEra(
+  timeMs: number,
+  period: Period,
+): TimelineSearch<{ readings: Reading[]; setBackAt: number[] }> {
   const readings: Reading[] = [];
-  /** The revisions at which the clocks were set back. */
   const setBackAt: number[] = [];
   for (let clocks: Point | null = period.first; clocks !== null;) {
     readings.push(yield* read(timeMs, { clocks, period }));
@@ -91,40 +142,7 @@ export function* findMoment(
     }
     clocks = after;
   }
-  const isDoubted = (reading: Reading) =>
-    readings.some((other) => mayHide(reading, other));
-  const shown = readings.filter((reading) =>
-    reading.isShown &&
-    !(period.isAsStamped ? isDoubted(reading) : mayHide(reading, reading))
-  );
-  const isCertain = (reading: Reading) =>
-    period.isAsStamped ||
-    (Math.abs(reading.aheadMs) <= CLOCK_ERROR_MS_MAX && !isDoubted(reading));
-  // If the time appears only in eras that can be trusted, these readings decide. Otherwise, the
-  // readings of all eras must agree.
-  const heard = shown.length > 0 && shown.every(isCertain) ? shown : readings;
-  const last = heard.at(-1)!;
-  const candidates = new Map<number | undefined, string>();
-  // Clocks that were set back while no node was running hide how long that outage lasted. A time
-  // that the other readings place before or after the outage may therefore lie within the outage.
-  if (heard === readings && last.revision !== undefined) {
-    for (const revision of setBackAt) {
-      candidates.set(
-        revision,
-        `revision ${revision}, when the clocks were set back`,
-      );
-    }
-  }
-  for (const reading of heard) {
-    candidates.set(reading.revision, textOf(reading));
-  }
-  if (candidates.size === 1) return last;
-  const time = new Date(timeMs).toJSON();
-  throw new DkvError(
-    "TIME_AMBIGUOUS",
-    `The clocks of the nodes have jumped, so in ${period.name}, ${time} may be ` +
-      [...candidates.values()].slice(-CANDIDATES_MAX).join(", or "),
-  );
+  return { readings, setBackAt };
 }
 
 function* read(
@@ -136,14 +154,31 @@ function* read(
   const isInside = before !== null && wantedMs >= steadyMs(first) &&
     wantedMs <= steadyMs(now) + CLOCK_ERROR_MS_MAX;
   const [from, to] = [before ?? first, after ?? now];
-  return {
-    before: isInside ? before : null,
+  const reading = {
     after,
     aheadMs: clocks.shiftMs - now.shiftMs,
-    revision: isInside ? before.revision : undefined,
-    isShown: isInside && before.era === clocks.era,
     unobservedMs: steadyMs(to) - steadyMs(from) - (to.timeMs - from.timeMs),
   };
+  if (!isInside) return { ...reading, before: null, kind: "outside" };
+  const kind = before.era === clocks.era ? "shown" : "extrapolated";
+  return { ...reading, before, kind, revision: before.revision };
+}
+
+function evidenceOf(
+  reading: Reading,
+  { readings, period }: { readings: readonly Reading[]; period: Period },
+): Evidence {
+  if (reading.kind !== "shown") return "none";
+  const mayHideAny = readings.some((other) => mayHide(reading, other));
+  if (period.isAsStamped) return mayHideAny ? "none" : "certain";
+  // These clocks may have jumped over the time, on their way ahead.
+  if (mayHide(reading, reading)) return "none";
+  const isRight = Math.abs(reading.aheadMs) <= CLOCK_ERROR_MS_MAX;
+  return isRight && !mayHideAny ? "certain" : "doubtful";
+}
+
+function revisionOf(reading: Reading): number | null {
+  return reading.kind === "outside" ? null : reading.revision;
 }
 
 /**
@@ -155,7 +190,8 @@ function mayHide({ unobservedMs }: Reading, { aheadMs }: Reading): boolean {
     unobservedMs >= aheadMs - CLOCK_ERROR_MS_MAX;
 }
 
-function textOf({ revision, aheadMs }: Reading): string {
+function textOf(reading: Reading): string {
+  const revision = revisionOf(reading), { aheadMs } = reading;
   const what = revision ? `revision ${revision}` : "outside of the history";
   return Math.abs(aheadMs) <= CLOCK_ERROR_MS_MAX
     ? `${what} by the current clocks`
