@@ -80,6 +80,7 @@ function layoutOf(block: Buffer, timeBytes: number) {
   if (!/^TZif[2-9]$/.test(block.toString("latin1", 0, 5))) {
     throw new Error("it isn't a complete TZif file of version 2 or later");
   }
+  if (block.length < HEADER_BYTES) throw new Error("it is truncated");
   const flagBytes = block.readUInt32BE(20) + block.readUInt32BE(24);
   const leapSeconds = block.readUInt32BE(28);
   const count = block.readUInt32BE(32);

@@ -84,7 +84,11 @@ Deno.test("audit: an unauthenticated client can't fill the log", async () => {
   const audit = new Audit((text) => lines.push(text), () => nowMs);
   const refuse = () => Promise.reject(new DkvError("AUTH_REQUIRED", "no"));
   const attempt = () =>
-    assertRejects(() => audit.run("do", { caller: ANONYMOUS }, refuse));
+    assertRejects(
+      () => audit.run("do", { caller: ANONYMOUS }, refuse),
+      DkvError,
+      "no",
+    );
   for (let at = 0; at < 200; at++) await attempt();
   assertEquals(lines.length, 60);
   await audit.run("succeed", { caller: ANONYMOUS }, () => Promise.resolve());

@@ -76,7 +76,7 @@ async function checkRefusals(
     user: "ann",
     password: "secret",
   });
-  await assertRejects(() => ann.deleteRange({ prefix: "a/" }));
+  await assertRejects(() => ann.deleteRange({ prefix: "a/" }), Error, "ann");
   await callEtcd(cluster, "auth/authenticate", {
     name: "root",
     password: "guess",

@@ -55,7 +55,7 @@ Deno.test("tzif: the last offset of the table stays if the footer has no changes
 Deno.test("tzif: a truncated file is refused, and so is an unknown rule", () => {
   const file = tzifFile("CET-1CEST,M3.5.0,M10.5.0/3", [[0, 1]]);
   for (let length = 0; length < file.length; length++) {
-    assertThrows(() => parseTzif(file.subarray(0, length)));
+    assertThrows(() => parseTzif(file.subarray(0, length)), Error, "it is");
   }
   assertThrows(
     () => parseTzif(tzifFile("CET-1CEST", [])),

@@ -227,11 +227,14 @@ clientSteps("values", {
       const onProgress = (progress: { cursor: string | null }) =>
         cursor = progress.cursor;
       const controller = new AbortController();
-      await assertRejects(() =>
-        users.migrate((user) => {
-          controller.abort();
-          return count(user);
-        }, { cursor, onProgress, signal: controller.signal })
+      await assertRejects(
+        () =>
+          users.migrate((user) => {
+            controller.abort();
+            return count(user);
+          }, { cursor, onProgress, signal: controller.signal }),
+        Error,
+        "abort",
       );
       const stop = await stopOf(users.migrate((user, { key }) => {
         if (key === keys.at(-3)) throw new RangeError();

@@ -182,13 +182,16 @@ clientSteps("outside writes", {
   async "a function that outlasts its transaction still can't write"(kv) {
     const stop = new AbortController(), resumed = Promise.withResolvers<void>();
     let late: Promise<unknown> | undefined;
-    await assertRejects(() =>
-      kv.transaction(() => {
-        stop.abort();
-        return late = resumed.promise.then(() =>
-          accountsOf(kv).put("ann", ACCOUNT)
-        );
-      }, { signal: stop.signal })
+    await assertRejects(
+      () =>
+        kv.transaction(() => {
+          stop.abort();
+          return late = resumed.promise.then(() =>
+            accountsOf(kv).put("ann", ACCOUNT)
+          );
+        }, { signal: stop.signal }),
+      Error,
+      "abort",
     );
     resumed.resolve();
     await assertRefused(late!);
@@ -312,16 +315,19 @@ clientSteps("outside writes", {
       outsideWriteNoter(requestsOf(kv).shards) !== undefined;
     const watched: boolean[] = [];
     let last: Promise<unknown> | undefined;
-    await assertRejects(() =>
-      kv.transaction(async (tx) => {
-        await tx.get("n");
-        tx.put("done", "");
-        if (watched.push(isWatched()) === 1) {
-          return void await kv.increment("n");
-        }
-        stop.abort();
-        await (last = resumed.promise.then(() => watched.push(isWatched())));
-      }, { signal: stop.signal })
+    await assertRejects(
+      () =>
+        kv.transaction(async (tx) => {
+          await tx.get("n");
+          tx.put("done", "");
+          if (watched.push(isWatched()) === 1) {
+            return void await kv.increment("n");
+          }
+          stop.abort();
+          await (last = resumed.promise.then(() => watched.push(isWatched())));
+        }, { signal: stop.signal }),
+      Error,
+      "abort",
     );
     resumed.resolve();
     await last;

@@ -90,7 +90,10 @@ clientSteps("erased tenants", {
         (async () => {
           await kv.tenants.erase(tenant);
           await assertClosed(kv, tenant);
-          await assertRejects(() => transaction((tx) => tx.put("a", "")));
+          await rejectsWith(
+            "TENANT_ERASED",
+            transaction((tx) => tx.put("a", "")),
+          );
         })().then(ended.resolve, ended.reject),
       { onError() {} },
     );

@@ -207,8 +207,12 @@ clientSteps("running functions", {
         tx.put("ticket/1", "solved");
         tx.cancel(reminders, "1");
       };
-      await assertRejects(() =>
-        acme.transaction((tx) => (solve(tx), Promise.reject(new Error())))
+      await assertRejects(
+        () =>
+          acme.transaction((
+            tx,
+          ) => (solve(tx), Promise.reject(new RangeError()))),
+        RangeError,
       );
       let runs = 0;
       await acme.transaction(async (tx) => {

@@ -437,7 +437,11 @@ clientSteps("transactions", {
       }),
     );
     assertEquals(await sharded.count(), 0);
-    assertThrows(() => sharded.collection("user:", User, { indexes: INDEXES }));
+    assertThrows(
+      () => sharded.collection("user:", User, { indexes: INDEXES }),
+      Error,
+      "shard",
+    );
     const users = usersOf(sharded.prefix("ann/"));
     await users.put("a", { email: "a" });
     assertEquals((await users.by("email").get("a"))?.score, 0);
@@ -475,7 +479,8 @@ clientSteps("transactions", {
     assertEquals(await keysOf(users.by("email").list()), ["ann"]);
     // A range without an end stops before the keys of the queue.
     const read = (tx: Tx) => tx.count();
-    const disturb = () => all.queue("other").enqueue("");
+    const disturb = () =>
+      all.outsideTransaction(() => all.queue("other").enqueue(""));
     assertEquals(await attemptsOf(all, { read, disturb }), 1);
   },
 

@@ -48,7 +48,7 @@ async function checkRequest(
     "request",
     async (span) => {
       await kv.put("secret", "secret");
-      await assertRejects(() => kv.increment("secret"));
+      await assertRejects(() => kv.increment("secret"), Error, "integer");
       await Array.fromAsync(kv.list({ prefix: "secret" }));
       await kv.count({ prefix: "secret" });
       await queue.enqueue("secret", { id: "secret", backoffMs: [1] });

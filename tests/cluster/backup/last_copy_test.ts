@@ -40,7 +40,7 @@ directoryTest(
     writeFileSync(path, "");
     await save(FIRST, path);
     await save(FIRST, path);
-    await assertRejects(() => save(SECOND, path, 5000));
+    await assertRejects(() => save(SECOND, path, 5000), Error, "truncated");
     assertEquals(names(), ["all"]);
 
     assertStringIncludes((await save(SECOND, path)).warnings.at(-1)!, first!);

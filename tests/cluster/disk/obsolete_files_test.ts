@@ -82,7 +82,11 @@ directoryTest(
     const obsolete = new ObsoleteFiles({ availableBytes: () => 0 });
     Deno.linkSync(linked.path, `${directory}/second-name.db`);
     obsolete.remove(linked.path);
-    assertThrows(() => obsolete.remove(kept.path, () => fail("no rename")));
+    assertThrows(
+      () => obsolete.remove(kept.path, () => fail("no rename")),
+      Error,
+      "no rename",
+    );
     await drain(obsolete, directory);
     assertEquals([linked.steps, kept.steps], [2, 2]);
     assert(!existsSync(linked.path));

@@ -49,9 +49,11 @@ clusterTest(
 
     for (const id of cluster.ids) {
       await using kv = await shop.connect({ addresses: [cluster.address(id)] });
-      await assertRejects(() => kv.put("b", ""));
-      await assertRejects(() =>
-        cluster.call(id, "KeyValue.Put", { key: [98] }, options)
+      await assertRejects(() => kv.put("b", ""), Error, "quota");
+      await assertRejects(
+        () => cluster.call(id, "KeyValue.Put", { key: [98] }, options),
+        Error,
+        "quota",
       );
       for (const database of ["shop", `invented-${id}`]) {
         await post(cluster, `https://${cluster.address(id)}/v3/kv/put`, {
