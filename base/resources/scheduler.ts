@@ -230,8 +230,7 @@ class RunQueue {
 
   add(step: Step, { owner = step, urgency, onError }: JobOptions): Cancel {
     const job = { step, owner: urgency ? URGENT[urgency] : owner, onError };
-    const jobs = this.#jobs.get(job.owner) ?? new Set();
-    this.#jobs.set(job.owner, jobs.add(job));
+    this.#jobs.getOrInsertComputed(job.owner, () => new Set()).add(job);
     this.#scheduleSlice();
     return () => this.#remove(job);
   }

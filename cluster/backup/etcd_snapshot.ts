@@ -13,7 +13,7 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
+import type { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -81,7 +81,7 @@ async function verifiedDigest(path: string): Promise<string> {
     const data = piece.subarray(0, Math.max(0, left));
     left -= data.length;
     hash.update(data);
-    stored += Buffer.from(piece.subarray(data.length)).toString("hex");
+    stored += piece.subarray(data.length).toHex();
   }
   if (hash.digest("hex") === stored) return stored;
   throw new DkvError(

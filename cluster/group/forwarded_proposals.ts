@@ -69,8 +69,10 @@ export class ForwardedProposals {
     spaceRefusalOf: SpaceTest,
   ): Refusal[] {
     const { origin, settledBelow } = message;
-    const seen = this.#seen.get(origin) ?? { floor: 0, ids: new Set() };
-    this.#seen.set(origin, seen);
+    const seen = this.#seen.getOrInsertComputed(
+      origin,
+      () => ({ floor: 0, ids: new Set() }),
+    );
     seen.floor = Math.max(seen.floor, settledBelow);
     for (const id of seen.ids) {
       if (id >= seen.floor) break;
@@ -85,7 +87,7 @@ export class ForwardedProposals {
       if (code === null) {
         this.#queue.push(proposal);
         this.#bytes.charge(data.length);
-      } else refused.set(code, [...refused.get(code) ?? [], id]);
+      } else refused.getOrInsert(code, []).push(id);
     }
     return [...refused].map(([code, ids]) => ({ code, ids }));
   }

@@ -65,8 +65,7 @@ export class MessageWaiters implements MessageObserver {
   /** Wakes a waiter after each change of a message, until the result is disposed of. */
   add(name: MessageName, waiter: MessageWaiter): Disposable {
     const key = keyOf(name);
-    const waiters = this.#waiters.get(key) ?? new Set();
-    this.#waiters.set(key, waiters.add(waiter));
+    const waiters = this.#waiters.getOrInsert(key, new Set()).add(waiter);
     return {
       [Symbol.dispose]: () => {
         this.#release(waiter);

@@ -18,8 +18,9 @@ export class QueueSignals {
    * resolve a promise.
    */
   subscribe(topic: string, wake: () => void): () => void {
-    const subscribers = this.#subscribers.get(topic) ?? new Set();
-    this.#subscribers.set(topic, subscribers.add(wake));
+    const subscribers = this.#subscribers.getOrInsert(topic, new Set()).add(
+      wake,
+    );
     return () => {
       if (subscribers.delete(wake) && subscribers.size === 0) {
         this.#subscribers.delete(topic);

@@ -703,8 +703,7 @@ export class Catalogue {
     this.#unlist(group.id);
     this.#groups.set(group.id, group);
     for (const host of hostsOf(group)) {
-      const ids = this.#groupsByHost.get(host) ?? new Set();
-      this.#groupsByHost.set(host, ids.add(group.id));
+      this.#groupsByHost.getOrInsert(host, new Set()).add(group.id);
     }
   }
 

@@ -63,10 +63,10 @@ export class TenantLines {
     const old = this.#places.get(queue.queue);
     if (old?.turn === turn && old.running === running) return;
     if (turn === 0) return this.unfile(queue);
-    let line = this.#lines.get(declaration);
-    if (line === undefined) {
-      this.#lines.set(declaration, line = newSortedSet(byPlace));
-    }
+    const line = this.#lines.getOrInsertComputed(
+      declaration,
+      () => newSortedSet(byPlace),
+    );
     if (old !== undefined) line.delete(old);
     const place = { running, turn, queue };
     line.set(place, undefined);

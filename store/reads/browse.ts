@@ -202,9 +202,8 @@ export function* findLocks(
     const { name, holder } = candidate;
     // Locks of the two APIs don't exclude each other, even if they have the same name.
     const id = isLockKey(key) ? lockPrefix(name) : name;
-    const queue = queues.get(id) ?? { name, candidates: [] };
+    const queue = queues.getOrInsert(id, { name, candidates: [] });
     queue.candidates.push({ lease, revision: createRevision, holder });
-    queues.set(id, queue);
     found++;
     bytes += key.length;
   });

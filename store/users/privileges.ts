@@ -69,12 +69,10 @@ export class Privileges {
   /** What the user may do in another database, which must exist. */
   in(database: string): Privileges {
     if (this.isRoot || database === this.#database) return this;
-    let privileges = this.#others.get(database);
-    if (privileges === undefined) {
-      privileges = new Privileges(this.user, this.#options, database);
-      this.#others.set(database, privileges);
-    }
-    return privileges;
+    return this.#others.getOrInsertComputed(
+      database,
+      () => new Privileges(this.user, this.#options, database),
+    );
   }
 
   get roles(): readonly string[] {
