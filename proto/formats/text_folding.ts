@@ -6,6 +6,7 @@
  */
 
 import { foldCase } from "./case_folding.ts";
+import { normalized } from "./normalization.ts";
 import { isWordCharacter, replaceMarked } from "./unicode_classes.ts";
 
 const NOT_ASCII = /[\u0080-\uffff]/;
@@ -50,11 +51,11 @@ export function foldingBy(rules: FoldingRules): (text: string) => string {
 export const foldText: (text: string) => string = /* @__PURE__ */ foldingBy({
   character: (character) =>
     foldCase(
-      isWordCharacter(character) ? character.normalize("NFD") : character,
+      isWordCharacter(character) ? normalized(character, "NFD") : character,
     ),
   marked(both, base, marks) {
-    if (!isWordCharacter(base)) return base + marks.normalize("NFC");
+    if (!isWordCharacter(base)) return base + normalized(marks, "NFC");
     // The Turkish İ folds to an i with a second dot, which nobody types.
-    return (base === "i" ? both.replace("\u0307", "") : both).normalize("NFC");
+    return normalized(base === "i" ? both.replace("\u0307", "") : both, "NFC");
   },
 });

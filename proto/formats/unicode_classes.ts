@@ -73,7 +73,7 @@ let wordCharacter: RegExp | undefined;
 let markedCharacters: RegExp | undefined;
 
 /**
- * True for a letter, a digit or a mark. Only these may be passed to `normalize`: Unicode never
+ * True for a letter, a digit or a mark. Only these may be passed to `normalized`: Unicode never
  * changes the result for an assigned character, but a later version assigns more characters.
  */
 export function isWordCharacter(character: string): boolean {
