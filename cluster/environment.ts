@@ -3,7 +3,10 @@
  * has the interface and the implementation for a real process; the simulator has a second
  * implementation.
  *
- * @see docs/decisions.md#one-simulator-runs-the-real-node
+ * A simulator that only imitated the node would never run its readiness checks or its admission of
+ * peers, and so miss faults that lose databases. In return, the node's code uses callbacks instead
+ * of promises, and a minute covers far fewer seeds than an abstract model would.
+ *
  * @module
  */
 

@@ -8,7 +8,10 @@
  * the lag of a prompt delivery, like the base delay of LEDBAT (RFC 6817). A delay that all
  * deliveries share keeps their spacing, so only the lag above the base counts.
  *
- * @see docs/decisions.md#the-listener-keeps-the-promises-about-runs
+ * Only the listener sees how long it takes from a hand-out to the call of a handler. It can't tell
+ * a steady delay from an offset between clocks, so the starts of different listeners move closer
+ * together, once, when such a delay ends.
+ *
  * @module
  */
 

@@ -16,7 +16,10 @@
  * knows only the time in its last entry, so an idle leader writes an entry now and then while there
  * is history to compact.
  *
- * @see docs/decisions.md#leases-follow-log-time-not-clocks
+ * A lease expires when an entry with a time after its deadline is applied. So all replicas expire
+ * it at the same log index, and jumps of the clocks have no effect. In return, a lease can outlive
+ * its TTL, and while leases exist, an idle leader writes one small entry per second.
+ *
  * @module
  */
 

@@ -14,7 +14,14 @@
  * majority has removed it from its group. Its file is kept until then, because it may be the last
  * copy of some writes.
  *
- * @see docs/decisions.md#a-damaged-replica-leaves-its-group
+ * Leaving and joining need nothing but the steps of a move. In return, a group without a majority
+ * of intact replicas doesn't repair itself, and its file can be restored only until the journal
+ * needs the space of its log.
+ *
+ * Damage of the journal or of `default.db` stops the node instead, which must then join as a new
+ * member, and copy its intact replicas again, too. The replica of `default` is the node's
+ * membership itself, and has the users and the catalogue that the other replicas depend on.
+ *
  * @module
  */
 
