@@ -12,7 +12,7 @@ import { countLineEnds, shortened } from "../../base/encoding/text.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { LineError } from "../text_input.ts";
 import { DELIMITERS } from "./flags.ts";
-import { EMPTY_INPUT } from "./format.ts";
+import { EMPTY_INPUT, NUMBERING_ADVICE } from "./format.ts";
 
 /** What the user has said about the form of a file. */
 export interface CsvForm {
@@ -66,14 +66,27 @@ export function dialectOf(head: string, form: CsvForm): Dialect {
   const all = given ? [DELIMITERS[given]] : Object.values(DELIMITERS);
   const delimiter = key === undefined
     ? dividing(all, header)
-    : all.filter((delimiter) => header({ delimiter }).includes(key)).slice(
-      0,
-      1,
-    );
+    : showing(key, { all, header });
   if (delimiter.length === 0) throw headerError(head, { key, from_line });
   const trim = header({ delimiter }).join() !==
     header({ delimiter, trim: false }).join();
   return { ...base, delimiter, trim };
+}
+
+/** The first delimiter with which the header has the column of the key, or none. */
+function showing(
+  key: string,
+  { all, header }: {
+    all: string[];
+    header: (options: Options) => readonly string[];
+  },
+): string[] {
+  // With tabs, the header `user,team` would be one column, and `--key user,team` would name it.
+  const isDivided = header({ delimiter: all }).length > 1;
+  return all.filter((delimiter) => {
+    const names = header({ delimiter });
+    return names.includes(key) && (names.length > 1 || !isDivided);
+  }).slice(0, 1);
 }
 
 /** The delimiters of a file without a key; none if the header leaves a doubt. */
@@ -114,7 +127,7 @@ function headerError(
     ? `the header doesn't show what separates the cells: ${shown}. Pass --delimiter with ${
       Object.keys(DELIMITERS).join(", ")
     }`
-    : `the header has no column ${key}, which --key names: ${shown}. The first row must name the columns, with commas, semicolons, tabs or | between them`;
+    : `the header has no column ${key}, which --key names: ${shown}. The first row must name the columns, with commas, semicolons, tabs or | between them. ${NUMBERING_ADVICE}`;
   return new LineError(
     from_line + countLineEnds(above),
     `${cause}. ${TITLE_ADVICE}`,

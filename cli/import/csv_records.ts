@@ -151,7 +151,7 @@ class Table {
     if (cells.length !== length) {
       const advice = cells.length > length
         ? `. A cell needs double quotes if it contains the delimiter, for example as a decimal comma. ${TITLE_ADVICE}`
-        : ". If notes are below the table, pass --last-line N";
+        : ". If rows leave out their last empty cells, add their delimiters. If notes are below the table, pass --last-line N";
       const count = counted(cells.length, "cell");
       throw new CommandError(
         `the row has ${count}, but the header has ${length}${advice}`,

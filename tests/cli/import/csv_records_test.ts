@@ -52,6 +52,23 @@ Deno.test("csv_records: cells keep their spaces and lines, and rows their number
   assertEquals(await recordsOf(csv(), text, { skipped: 2 }), [second]);
 });
 
+Deno.test("csv_records: a key of two columns doesn't make them one column", async () => {
+  const key = "user,team";
+  await assertRefused(csv({ key }), [
+    [
+      "user,team\n1,2",
+      /^1: the header has no column user,team.*leave out --key/,
+    ],
+  ]);
+  assertEquals(await recordsOf(csv({ key }), '"user,team"\n1'), [
+    '2 u/1 {"user,team":"1"}',
+  ]);
+});
+
+Deno.test("csv_records: a short row may be part of the table", async () => {
+  await assertRefused(csv(), [["id,a,b\n1,2\n3,4,5", /add their delimiters/]]);
+});
+
 Deno.test("csv_records: a file that is longer than its sample is read to the end", async () => {
   const rows = Array.from(
     { length: 3000 },
