@@ -32,7 +32,7 @@ export const TOTALS_FLAGS = {
 };
 
 export const FILTER_DETAILS =
-  `--filter has the nodes test a field of each JSON object, as it is stored: status=open, status!=open, 'age>=18' (also >, < and <=), or title~printer for a part of a text, ignoring case. Repeat it for more tests. A text needs double quotes there, unless it is one plain word; a date is written as 2026-12-25T10:15:00Z; null also finds the records that lack the field. Two fields within one array, such as lines.sku and lines.count, need --some lines.`;
+  `--filter has the nodes test a field of each JSON object, as it is stored: status=open, status!=open, 'age>=18' (also >, < and <=), or title~printer for a part of a text, ignoring case. Repeat it for more tests. A text needs double quotes there, unless it is one plain word; a date is written as 2026-12-25T10:15:00Z; null also finds the records that lack the field. Two fields within one array, such as lines.sku and lines.count, need --some lines; without it, each test on one field may be passed by another element.`;
 
 const TEST = /^\s*("(?:[^"\\]|\\.)+"|[^\s=!<>~]+)\s*(!=|>=|<=|[=<>~])(.+)$/s;
 const OPERANDS = {
@@ -88,11 +88,25 @@ function conditionOf(word: string): ConditionMessage {
 }
 
 /** Iterates over the matches, and then says if a test has met only other types than its own. */
-export function listMatches(
+export async function* listMatches(
   client: Client,
   scan: StoredScanOptions,
 ): AsyncIterable<Entry> {
-  return listStored(client, { ...scan, onOtherTypes });
+  const records = await recordsOf(client, scan);
+  yield* listStored(client, { ...scan, records, onOtherTypes });
+}
+
+/** Completes an index that has only a name, because its fields may share an array with a test. */
+async function recordsOf(
+  client: Client,
+  { records, allowStale = false }: StoredScanOptions,
+): Promise<StoredScanOptions["records"]> {
+  if (!("index" in records)) return records;
+  const { prefix, name, fields, words } = records.index;
+  if (fields ?? words) return records;
+  const found = await client.indexes.list({ prefix, name, allowStale });
+  // Otherwise, the scan fails, and says why.
+  return found.length === 1 ? { ...records, index: found[0]! } : records;
 }
 
 /** True if a count needs a scan. */
@@ -116,6 +130,7 @@ export async function printTotals(
     fields.length > 1 ? fields : fields[0];
   const totals = await totalStored(client, {
     ...scan,
+    records: await recordsOf(client, scan),
     of: optionOf(of),
     groupBy: optionOf(groupBy),
     each,

@@ -17,7 +17,8 @@ import {
   type ScannedRecord,
   type ScanRead,
 } from "../indexes/scan.ts";
-import { ScanFilter } from "../indexes/scan_filter.ts";
+import { type FilterMessage, ScanFilter } from "../indexes/scan_filter.ts";
+import { withSelectedPaths } from "../indexes/selected_paths.ts";
 import { shapeOf, type Totals } from "../indexes/totals_result.ts";
 import { type KeyReader, requestsOf } from "../key_reader.ts";
 import type {
@@ -66,7 +67,7 @@ export async function* listStored(
   client: KeyReader,
   options: StoredScanOptions,
 ): AsyncGenerator<Entry, void, undefined> {
-  const filter = new ScanFilter({ conditions: options.conditions });
+  const filter = filterOf(options);
   let left = options.limit ?? Infinity;
   const candidates = await open(client, { ...options, filter });
   for await (const { entry } of filter.matchesAmong(candidates)) {
@@ -81,12 +82,19 @@ export async function totalStored(
   client: KeyReader,
   options: StoredScanOptions & UncheckedTotals,
 ): Promise<Totals<unknown, unknown>[]> {
-  const { conditions } = options;
-  const filter = new ScanFilter({ conditions, totals: totalsOf(options) });
+  const filter = filterOf(options, totalsOf(options));
   const candidates = await open(client, { ...options, filter });
   const totals = await filter.totalsWith(candidates, shapeOf(options));
   reportOtherTypes(filter, options);
   return totals;
+}
+
+function filterOf(
+  { conditions, records }: StoredScanOptions,
+  totals?: FilterMessage["totals"],
+): ScanFilter {
+  const query = "index" in records ? records : undefined;
+  return new ScanFilter(withSelectedPaths({ conditions, totals }, query));
 }
 
 function reportOtherTypes(

@@ -44,6 +44,13 @@ clusterTest(
         /^GROUP\(shop\) +GROUP\(lines.sku\) +COUNT +SUM\(lines.euros\).*\n"a" +"pear" +3 +0.3 +7 /,
       );
     }
+    await dkv.prints("index create sku --prefix order/ --fields lines.sku");
+    const pears = "index query sku --prefix order/ --equals pear";
+    for (const flags of ["--of lines.count", "--filter lines.count=9"]) {
+      await dkv.exits(`${pears} ${flags}`, 4, /the same array/);
+    }
+    await dkv.exits(`${pears} --each lines`, 4, /--filter/);
+    await dkv.prints(`${pears} --each lines --filter lines.sku=pear`, "3\n");
     const { out, err } = await dkv.run("count order/ --filter amount>9");
     assertEquals([out, err], [
       "0\n",

@@ -251,6 +251,50 @@ clientSteps("the language of filters", {
     await assertRejects(() => count({ "c.x": 1, "c.y": 1 }), DkvError, '"a.c"');
   },
 
+  "the values of an index are a path through its array, too": async (kv) => {
+    await ordersOf(kv, "indexed/");
+    const pear = { "lines.sku": "pear" }, many = { "lines.count": 9 };
+    const orders = kv.collection("indexed/", ORDER, {
+      indexes: { "lines.sku": {}, status: { where: pear } },
+    });
+    const bySku = orders.by("lines.sku"), equals = "pear", of = "lines.cents";
+    for (
+      const call of [
+        () => bySku.totals({ equals, of }),
+        () => bySku.totals({ anyOf: [equals], groupBy: "lines.count" }),
+        () => bySku.page({ startsWith: "pe", where: many }),
+        () => orders.by("status").totals({ of }),
+        () =>
+          kv.transaction((tx) =>
+            orders.in(tx).by("lines.sku").count({ equals, where: many })
+          ),
+      ]
+    ) await assertRejects(call, DkvError, 'the same array, "lines"');
+    const each = { equals, each: "lines", of } as const;
+    await assertRejects(() => bySku.totals(each), DkvError, "in where");
+    const sums = (totals: { sum: unknown }[]) => totals.map(({ sum }) => sum);
+    assertEquals(sums(await bySku.totals({ ...each, where: pear })), [300]);
+    assertEquals(
+      sums(await bySku.totals({ ...each, groupBy: "lines.sku" })),
+      [300, 900_000],
+    );
+    assertEquals(sums(await bySku.totals({ of })), [900_300]);
+    assertEquals(await bySku.count({ equals, where: and(many) }), 1);
+    const lines = is({ some: { sku: "pear", count: 9 } });
+    assertEquals(await bySku.count({ equals, where: { lines } }), 0);
+
+    const people = kv.collection("people/", unchecked<{ home: Home }>(), {
+      indexes: { "home.city": {} },
+    });
+    type Home = { city?: string; rooms: number };
+    await people.put("1", { home: { city: "Oslo", rooms: 2 } });
+    await people.put("2", { home: { rooms: 3 } });
+    for (const [equals, sum] of [["Oslo", 2], [null, 3]] as const) {
+      const query = { equals, of: "home.rooms" } as const;
+      assertEquals(sums(await people.by("home.city").totals(query)), [sum]);
+    }
+  },
+
   "a cursor belongs to its filter": async (kv) => {
     const orders = await ordersOf(kv, "cursors/");
     for (const source of [orders, orders.by("status")]) {
