@@ -8,15 +8,12 @@
  */
 
 import { toLatin1 } from "../base/encoding/latin1.ts";
-import { hasCode } from "../base/errors.ts";
-import { delay } from "../base/time/timer.ts";
 import { Entry } from "../client/calls/result.ts";
+import { withinQuota } from "../client/indexes/quota_wait.ts";
 
 /** A scan ends when it has this many matches, or when their keys and values have this size. */
 export const MATCHES_MAX = 50_000;
 export const MATCHES_BYTES_MAX = 32 * 1024 * 1024;
-/** A quota counts the requests per second. */
-const QUOTA_PAUSE_MS = 1000;
 
 /** `throttled` waits for the quota. `full` has reached a limit of its matches. */
 export type ScanState =
@@ -137,22 +134,5 @@ export class Scan {
     const [keyBytes, value] = [entry.keyBytes.slice(), entry.value.slice()];
     this.#found.push(new Entry({ ...entry, keyBytes, value }));
     return true;
-  }
-}
-
-/** Repeats a read after a pause for as long as the database's quota refuses it, until `signal`. */
-export async function withinQuota<Result>(
-  read: () => Promise<Result>,
-  { signal, onPause }: { signal: AbortSignal; onPause?: () => void },
-): Promise<Result> {
-  while (true) {
-    signal.throwIfAborted();
-    try {
-      return await read();
-    } catch (error) {
-      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
-    }
-    onPause?.();
-    await delay(QUOTA_PAUSE_MS, signal);
   }
 }

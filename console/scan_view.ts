@@ -22,7 +22,8 @@ import { COMPARISONS, conditionOf, type FieldFilter } from "./field_filter.ts";
 import { type Parameters, selectionHref } from "./location.ts";
 import { textOf, useUrlForm } from "./url_form.ts";
 import { entryRow, PAGE_ROWS, Records, type RowPage } from "./records.ts";
-import { MATCHES_BYTES_MAX, MATCHES_MAX, Scan, withinQuota } from "./scan.ts";
+import { MATCHES_BYTES_MAX, MATCHES_MAX, Scan } from "./scan.ts";
+import { withinQuota } from "../client/indexes/quota_wait.ts";
 import { sizeText } from "./units.ts";
 import {
   download,
