@@ -232,6 +232,18 @@ export class Shards {
     return this.#successorsOf(shard).filter((half) => this.has(half, hash));
   }
 
+  /**
+   * Call when a watch has ended with a reason for which `isSplit` is true. Returns the shards in
+   * which it goes on. Only `signal` ends the wait, because a watch outlasts any outage. The
+   * successors have the history of the shard, so each new watch begins where the old one has ended.
+   */
+  heirsOfWatch(
+    shard: Shard,
+    { target, signal }: { target: FullTarget; signal: AbortSignal },
+  ): Promise<Shard[]> {
+    return this.successors(shard, target, { timeoutMs: Infinity, signal });
+  }
+
   /** Waits until the client knows the real layout, with at least `count` shards. */
   async learnShards(count: number, limits: CallOptions): Promise<void> {
     const hasThem = () => shardCountOf(this.layout) >= count;
