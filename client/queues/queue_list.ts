@@ -10,7 +10,10 @@ import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import { decodeUtf8 } from "../../base/encoding/text.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";
-import { QUEUES_LIST_QUEUES } from "../../proto/generated/kvstore_client.ts";
+import {
+  QUEUES_LIST_QUEUES,
+  type QueueStatus,
+} from "../../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -19,6 +22,7 @@ import {
 import type { Requests } from "../keys/requests.ts";
 import type { Shard } from "../databases/shards.ts";
 import { Queue } from "./queue.ts";
+import { sumOfStatuses } from "./queue_totals.ts";
 
 /** Options of {@linkcode Keyspace.queues}. */
 export interface ListQueuesOptions extends CallOptions {
@@ -35,10 +39,8 @@ export async function* queuesOf(
   options: ListQueuesOptions,
 ): AsyncGenerator<Queue, void, undefined> {
   checkOptions(options, { ...CALL_OPTIONS, skipDeclared: "boolean" });
-  for (const found of await pathsOf(requests, options)) {
-    const path = fromLatin1(found);
-    const parts = queuePartsOf(toLatin1(requests.prefix.strip(path)));
-    if (parts === null || isDeclaration(found)) continue;
+  for (const { queue: path } of await queueStatuses(requests, options)) {
+    const parts = queuePartsOf(toLatin1(requests.prefix.strip(path)))!;
     const own = requests.within(fromLatin1(parts.prefix));
     yield new Queue(own, {
       name: textOfKey(parts.name),
@@ -47,40 +49,66 @@ export async function* queuesOf(
   }
 }
 
+/** The statuses of the queues that {@linkcode queuesOf} yields. @internal */
+export async function queueStatuses(
+  requests: Requests,
+  options: ListQueuesOptions,
+): Promise<QueueStatus[]> {
+  return (await statusesOf(requests, options)).filter(({ queue }) =>
+    queuePartsOf(toLatin1(requests.prefix.strip(queue))) !== null &&
+    !isDeclaration(toLatin1(queue))
+  );
+}
+
 /** The names of the queues that any shard has a declaration for, sorted. @internal */
 export async function declaredNames(
   root: Requests,
   options: CallOptions,
 ): Promise<string[]> {
   checkOptions(options, CALL_OPTIONS);
-  const paths = await pathsOf(root, {
-    ...options,
-    prefix: fromLatin1(EVERY_TENANT),
-  });
-  return Array.from(
-    new Set(paths),
-    (path) => textOfKey(queuePartsOf(path)!.name),
+  return (await declaredStatuses(root, options)).map(({ queue }) =>
+    textOfKey(queuePartsOf(toLatin1(queue))!.name)
   );
 }
 
-/** The sorted paths, as latin1. `prefix` replaces the prefix of `requests`, but not its shards. */
-async function pathsOf(
+/** The statuses of these declarations, each in all shards together. @internal */
+export function declaredStatuses(
+  root: Requests,
+  options: CallOptions,
+): Promise<QueueStatus[]> {
+  return statusesOf(root, { ...options, prefix: fromLatin1(EVERY_TENANT) });
+}
+
+/** Sorts the lists of several shards by path, and adds up each declaration. @internal */
+export function joinShards(
+  lists: readonly (readonly QueueStatus[])[],
+): QueueStatus[] {
+  const byPath = new Map<string, QueueStatus>();
+  for (const status of lists.flat()) {
+    const path = toLatin1(status.queue), known = byPath.get(path);
+    byPath.set(path, known ? sumOfStatuses(known, status) : status);
+  }
+  return [...byPath.keys()].sort().map((path) => byPath.get(path)!);
+}
+
+/** `prefix` replaces the prefix of `requests`, but not its shards. */
+async function statusesOf(
   requests: Requests,
   { prefix, skipDeclared, ...options }: ListQueuesOptions & {
     prefix?: Uint8Array;
   },
-): Promise<string[]> {
+): Promise<QueueStatus[]> {
   const range = requests.prefix.range({ prefix: "" });
   const listIn = async ({ endpoints }: Shard, left: CallOptions) => {
-    const paths: string[] = [];
+    const statuses: QueueStatus[] = [];
     let start = NO_BYTES;
     do {
       const request = { prefix: prefix ?? range.start, start, skipDeclared };
       const page = await endpoints.call(QUEUES_LIST_QUEUES, request, left);
-      for (const { queue } of page.queues) paths.push(toLatin1(queue));
+      statuses.push(...page.queues);
       start = page.next;
     } while (start.length > 0);
-    return paths;
+    return statuses;
   };
   // A shard reports a missing permission if it has no queue that the user may read. That must not
   // hide the queues that the user may read in other shards.
@@ -95,7 +123,7 @@ async function pathsOf(
     options,
     (shard, left) => listIn(shard, left).catch(noteDenial),
   );
-  const paths = lists.flat();
-  if (denial !== undefined && paths.length === 0) throw denial;
-  return paths.sort();
+  const statuses = joinShards(lists);
+  if (denial !== undefined && statuses.length === 0) throw denial;
+  return statuses;
 }
