@@ -270,7 +270,7 @@ clientSteps("searches", {
     await dkv.prints(`index create text ${on} --fields at`);
     await dkv.exits(`index query text ${on} --search a`, 4, /--words/);
     await dkv.prints(
-      `index create text ${on} --words subject,body --fields=-at`,
+      `index create text ${on} --words subject --words body --fields=-at`,
     );
     assertMatch(
       await dkv.prints(`index list ${on}`),
