@@ -42,7 +42,7 @@ listen dkv-grpc
 const PROGRAMS = {
   haproxy: {
     file: "haproxy.cfg",
-    addition: HAPROXY_GRPC_MODE,
+    grpcMode: () => HAPROXY_GRPC_MODE,
     args: ["-W", "-db", "-f"],
     reloadSignal: "SIGUSR2",
     adapt: (text: string, idle: string) =>
@@ -53,7 +53,8 @@ const PROGRAMS = {
   },
   nginx: {
     file: "nginx.conf",
-    addition: "",
+    grpcMode: () =>
+      deployFile("nginx-grpc.conf").replace(/.*\n(?=http \{)/s, ""),
     args: ["-e", "stderr", "-p", ".", "-c"],
     reloadSignal: "SIGHUP",
     adapt: async (text: string, idle: string) =>
@@ -74,6 +75,10 @@ const PROGRAMS = {
   },
 } as const;
 
+function deployFile(name: string): string {
+  return Deno.readTextFileSync(`${ROOT}config/deploy/${name}`);
+}
+
 /** Empty if nginx is installed, or else the folder into which `.ci/run` has unpacked it. */
 async function nginxRoot(): Promise<string> {
   const { stdout } = await run("bash", ["-c", "command -v nginx"]);
@@ -88,14 +93,14 @@ export async function startLoadBalancer(
   name: keyof typeof PROGRAMS,
   cluster: TestCluster,
 ): Promise<LoadBalancer> {
-  const { file, addition, args, reloadSignal, adapt } = PROGRAMS[name];
+  const { file, grpcMode, args, reloadSignal, adapt } = PROGRAMS[name];
   const [tcp = "", grpc = "", denoKv = ""] = freeAddresses(3);
   const { createCertificate } = await import("../../base/tls/issuer.ts");
   const owner = { type: "node", id: "proxy", hosts: ["127.0.0.1"] } as const;
   const own = await createCertificate(owner, cluster.authority!);
   Deno.writeTextFileSync(cluster.path("proxy.pem"), own.certificate + own.key);
-  const text = Deno.readTextFileSync(`${ROOT}config/deploy/${file}`)
-    .concat(addition)
+  const text = deployFile(file)
+    .concat(grpcMode())
     .replace("0.0.0.0:50051", tcp)
     .replace("0.0.0.0:443", grpc)
     .replace("0.0.0.0:8051", denoKv)
