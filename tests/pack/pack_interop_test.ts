@@ -354,7 +354,7 @@ async function checkOwnNodes(project: PackedProject): Promise<void> {
   const read = (name: string) => Deno.readTextFileSync(`${ROOT}tests/${name}`);
   project.write("start_node.mjs", read("projects/pack/start_node.mjs"));
   await startOwnNode(project, ["node"]);
-  project.write("program.test.js", read("pack/jest_program.cjs"));
+  project.write("program.test.js", read("projects/pack/jest_program.cjs"));
   const cache = `--cacheDirectory=${project.path}/jest-cache`;
   await project.run("npx", "--no-install", "jest", cache);
 }

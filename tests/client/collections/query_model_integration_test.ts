@@ -210,7 +210,7 @@ async function check(
       const answer = await kv.transaction(async (tx) => {
         await send(collection.in(tx), own);
         const answer = await answerOf(collection.in(tx), query);
-        if (++runs === 1) await commit(others);
+        if (++runs === 1) await kv.outsideTransaction(() => commit(others));
         tx.put("result", "");
         return answer;
       });
