@@ -122,7 +122,9 @@ clientSteps("runs of transactions", {
           const answers = [];
           for (const [number, one] of steps.entries()) {
             answers.push(await send(one, { tx, notes: notes.in(tx) }));
-            if (isFirst && number === at % steps.length) await commit(others);
+            if (isFirst && number === at % steps.length) {
+              await kv.outsideTransaction(() => commit(others));
+            }
           }
           tx.put("result", "");
           return answers;
