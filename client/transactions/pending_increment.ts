@@ -81,15 +81,15 @@ export class PendingIncrement {
 
   #addTo(number: bigint, isNumber = this.#isNumber): bigint {
     const sum = number + this.#by;
+    if (!isInt64(sum)) {
+      throw this.#invalid("would overflow a signed 64-bit integer");
+    }
     if (isNumber && !Number.isSafeInteger(Number(sum))) {
       throw this.#invalid(
         "would not fit a JavaScript number. Pass a bigint, such as 1n",
       );
     }
-    if (isInt64(sum)) return sum;
-    throw this.#invalid(
-      "would overflow a signed 64-bit integer",
-    );
+    return sum;
   }
 
   #invalid(problem: string): DkvError {
