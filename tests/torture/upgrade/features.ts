@@ -105,8 +105,6 @@ export async function checkOldRules(site: Site, nodeId: string): Promise<void> {
     const what = `${name}, through ${node}`;
     const error = await assertRejects(() => use(kv), DkvError, "", what);
     assert(error.noEffect, `${what}: ${error.message}`);
-    // A node of the last release takes the request for a mistake.
-    if (site.releaseOf(nodeId) === "old") continue;
     assertEquals(error.code, "UPGRADE_REQUIRED", `${what}: ${error.message}`);
     assertStringIncludes(error.message, "dkv upgrade finalize");
   }
