@@ -67,7 +67,7 @@ export function csvRecords(options: CsvOptions): Format {
 
 /** A spreadsheet's row of totals would pass for a record, and double every sum. */
 function refuseTotals({ line, cells }: Row): void {
-  if (!TOTALS.test(cells.find((cell) => cell?.trim())!.trim())) return;
+  if (!TOTALS.test(cells.find((cell) => cell?.trim())?.trim() ?? "")) return;
   throw new LineError(
     line,
     `the last row seems to have totals. Pass --last-line ${

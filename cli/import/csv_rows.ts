@@ -71,7 +71,10 @@ class RowParser {
   readonly #lastLine: number;
   readonly #parser: Parser;
   #rows: Row[] = [];
-  #hasHeader = false;
+  /** The width of the header; 0 before it. */
+  #columns = 0;
+  /** True if the last cell had quotes or a text, even a text that stands for null. */
+  #isCellWritten = false;
   /** The lines before the current row, without the empty lines that csv-parse has counted. */
   #earlierLines: number;
   /** Where the current cell begins in the file, without the empty lines since the last cell. */
@@ -138,6 +141,7 @@ class RowParser {
       "\r\n".length * (empty_lines - this.#emptyLines);
     this.#emptyLines = empty_lines;
     this.#cellStartBytes = bytes + 1;
+    this.#isCellWritten = quoting || text.trim() !== "";
     if (quoting) {
       // `relax_quotes` also accepts text after a closing quote, and puts the opening quote back.
       // A forgotten quote would then join two rows. Such a cell lacks four quotes of its proper
@@ -153,14 +157,18 @@ class RowParser {
       throw new CommandError(MISPLACED_QUOTE);
     }
     const isNull = text === "" ||
-      (this.#hasHeader && this.#nulls.includes(text));
+      (this.#columns > 0 && this.#nulls.includes(text));
     return isNull ? null : text;
   }
 
   #take(cells: Row["cells"]): void {
-    if (!this.#isPastEnd && cells.some((cell) => cell?.trim())) {
+    // A single column has no delimiters, so `""` is how psql and pandas keep a row from being
+    // empty.
+    const isRow = cells.some((cell) => cell?.trim()) ||
+      (this.#columns === 1 && this.#isCellWritten);
+    if (!this.#isPastEnd && isRow) {
       this.#rows.push({ line: this.#line, cells });
-      this.#hasHeader = true;
+      this.#columns ||= cells.length;
     }
     this.#earlierLines += 1 + countLineEnds(cells.join());
     this.#cellStartBytes = this.#parser.info.bytes;

@@ -284,3 +284,12 @@ Deno.test("csv_records: a long header doesn't make all records of a piece at onc
     assertLess(length * 100_000, 2 * MIB);
   }
 });
+
+Deno.test("csv_records: in a single column, an empty text and a written null are rows", async () => {
+  const format = csv({ key: undefined, null: ["NA"] });
+  assertEquals(await recordsOf(format, 'note\na\n\n \nNA\n""\n'), [
+    '2 u/1 {"note":"a"}',
+    '5 u/2 {"note":null}',
+    '6 u/3 {"note":""}',
+  ]);
+});
