@@ -2,10 +2,11 @@
 
 import { once } from "node:events";
 import { connect, createServer, type Socket } from "node:net";
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
+import { DkvError, hasCode } from "../../../base/errors.ts";
 import { CLUSTER_NEEDS, needs } from "../../harness/needs.ts";
 import { freeAddresses } from "../../harness/ports.ts";
-import { bind, hello, rawCall, testPeer, until } from "./test_peer.ts";
+import { bind, hello, helloOf, rawCall, testPeer, until } from "./test_peer.ts";
 
 /** A proxy on a port that no other test has dialed. It counts connections by their first bytes. */
 async function startProxy(serve: (socket: Socket) => void) {
@@ -37,6 +38,16 @@ async function startProxy(serve: (socket: Socket) => void) {
   return proxy;
 }
 
+/** The server of a node that still waits for the others. It refuses every question. */
+async function bindWaitingNode() {
+  const { serveQuestions } = await import("../../../cluster/peer/questions.ts");
+  const bound = await bind();
+  serveQuestions(bound.server, {
+    answer: ({ respond }) => respond(new DkvError("NO_LEADER", "waiting")),
+  }, { isSecure: false });
+  return bound;
+}
+
 function forwardTo(port: number): (socket: Socket) => void {
   return (socket) => {
     const target = connect(port, "127.0.0.1").on("error", () => {});
@@ -51,7 +62,11 @@ needs(
     const { CONNECTIONS_PER_PROBE } = await import(
       "../../../cluster/peer/node_probe.ts"
     );
-    await using node = await testPeer("n2", { addresses: { n1: "n1:1" } });
+    const bound = await bindWaitingNode();
+    await using node = await testPeer("n2", {
+      bound,
+      addresses: { n1: "n1:1" },
+    });
     const other = await bind();
     using _ = { [Symbol.dispose]: () => other.server.destroy() };
     const kinds: Record<string, (socket: Socket) => void> = {
@@ -77,6 +92,30 @@ needs(
         await until(() => call.replies.length > 0);
         assertEquals(call.replies[0]!.type, "welcome");
       });
+    }
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
+  "node probe: a node that waits for the others can be asked any number of times",
+  async () => {
+    const { CONNECTIONS_PER_PROBE } = await import(
+      "../../../cluster/peer/node_probe.ts"
+    );
+    const { askWith } = await import("../../../cluster/peer/questions.ts");
+    const { PeerCredentials } = await import(
+      "../../../base/tls/peer_credentials.ts"
+    );
+    const { server, address } = await bindWaitingNode();
+    using _ = { [Symbol.dispose]: () => server.destroy() };
+    const ask = askWith(new PeerCredentials(null));
+    for (let times = 0; times <= 2 * CONNECTIONS_PER_PROBE; times++) {
+      const question = { hello: helloOf("n1"), timeoutMs: 60_000 };
+      const answer = await new Promise((respond) =>
+        ask({ nodeId: "n2", address }, { ...question, respond })
+      );
+      assert(hasCode(answer, "NO_LEADER"), `${answer}`);
     }
   },
 );
