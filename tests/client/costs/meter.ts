@@ -18,6 +18,7 @@ import { LogPositions } from "../../../client/transport/log_positions.ts";
 import { PendingOperation } from "../../../client/transport/pending_operation.ts";
 import { SocketChannel } from "../../../client/transport/socket_channel.ts";
 import { readPipelineRequest } from "../../../proto/generated/kvstore.ts";
+import { FileBatches } from "../../../store/batch_cache.ts";
 import { IndexLifecycle } from "../../../store/indexes/lifecycle.ts";
 import { Run } from "../../../store/lsm/run.ts";
 import { Mvcc } from "../../../store/versions/mvcc.ts";
@@ -78,6 +79,8 @@ export class Meter implements Disposable {
     this.#ignoreTimers();
     this.#ignorePagesOfRecounts();
     this.#removeClientTiming();
+    // Each scan counts as a first one, although the comparison repeats its calls.
+    this.#spies.use(wrap(FileBatches.prototype, "after", () => undefined));
   }
 
   /** The cost includes all that this process does meanwhile, except on timers. */

@@ -96,7 +96,7 @@ function revertDelete(kv: Client, { period }: DeleteResult) {
 /** The put and the delete usually share a log entry, and so their time. */
 async function revertsWholeMilliseconds({ kv }: Shop) {
   const history = new History(kv);
-  const key = "m/a", range = { prefix: "m" };
+  const key = "m/a", range = { prefix: "m", partial: true };
   const period = await eventually(
     "a put and a delete at one time",
     async () => {
@@ -339,7 +339,7 @@ async function followsSplit(
       proxy.resume()
     );
   };
-  const all = { prefix: "us" };
+  const all = { prefix: "us", partial: true };
   const [{ deleted, period }] = await Promise.all([
     slow.deleteRange(all, { onProgress }),
     slow.put("usual", ""),
