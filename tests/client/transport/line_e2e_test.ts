@@ -232,9 +232,8 @@ clusterTest(
     let other: Promise<void> | undefined;
     let isDone = false;
     await contend(async (tx) => {
-      other ??= contend(() => Promise.resolve()).then(() =>
-        void (isDone = true)
-      );
+      other ??= kv.outsideTransaction(() => contend(() => Promise.resolve()))
+        .then(() => void (isDone = true));
       for (let at = 0; !isDone; at++) {
         // Without the pause, a fast machine would exceed the limit on a transaction's reads.
         await delay(1);

@@ -237,7 +237,11 @@ clusterTest(
     await cluster.copyData("node1", old);
     await cluster.restart("node1");
     for (const tenant of tenants) {
-      await assertRejects(() => kv.put(`${tenant}/user/2`, '{"mail":"first"}'));
+      await assertRejects(
+        () => kv.put(`${tenant}/user/2`, '{"mail":"first"}'),
+        Error,
+        "unique",
+      );
       await kv.put(`${tenant}/user/1`, '{"mail":"second"}');
     }
     await kv.close();
