@@ -230,7 +230,8 @@ class RunQueue {
 
   add(step: Step, { owner = step, urgency, onError }: JobOptions): Cancel {
     const job = { step, owner: urgency ? URGENT[urgency] : owner, onError };
-    this.#jobs.getOrInsertComputed(job.owner, () => new Set()).add(job);
+    const jobs = this.#jobs.get(job.owner) ?? new Set();
+    this.#jobs.set(job.owner, jobs.add(job));
     this.#scheduleSlice();
     return () => this.#remove(job);
   }
