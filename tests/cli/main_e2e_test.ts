@@ -260,5 +260,9 @@ test("a node that cannot start prints the reason in one line", async () => {
   await refuses(`--config '${config}x'`, /^dkv: .*jsonx: no such file.*\n$/);
   // Like a disk that is full or read-only, this error has no class of its own in Deno.
   const tooLong = `${dir.path}/${"x".repeat(300)}`;
-  await refuses(`--data '${tooLong}'`, /^dkv: File name too long.*\n$/);
+  await dkv.with({ inProcess: false }).exits(
+    `node --id node1 --data '${tooLong}'`,
+    1,
+    /^dkv: File name too long.*\n$/,
+  );
 });
