@@ -38,6 +38,7 @@ export type {
   CheckedIndexes,
   CheckedOptions,
   CheckedPath,
+  CheckedText,
   ElementOf,
   Equals,
   EqualsOption,
@@ -51,8 +52,10 @@ export type {
   NextValues,
   NullAt,
   QueryValue,
+  SearchOption,
   ValidIndexes,
   ValueAt,
+  WithWords,
 } from "../client/collections/index_types.ts";
 export type {
   CollectionReader,
@@ -62,6 +65,7 @@ export type {
 } from "../client/collections/records.ts";
 export type { ReadRecord } from "../client/collections/results.ts";
 export type { SchemaResult } from "../client/collections/schema.ts";
+export type { QueryDeleteProgress } from "../client/indexes/query_delete.ts";
 export type { ExtremeOf, SumOf } from "../client/indexes/totals_result.ts";
 export type { KeyReader } from "../client/key_reader.ts";
 export type { KeyValue, NumberLike } from "../client/key_value.ts";
