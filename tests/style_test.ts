@@ -724,6 +724,8 @@ needs(
         ? ["OTEL_*", "REWRITE", "SEED", "TESTS_SHARED_DIR"]
         : name === "dkv"
         ? ["DKV_*", "HOME", "TERM", "TMPDIR"]
+        : name === "client"
+        ? ["DKV_*"]
         : ["DKV_*", "TERM", "TMPDIR"];
       const runsNodes = ["test", "dkv"].includes(name);
       const allowed = Array.isArray(env) ? env : env.allow;

@@ -1,5 +1,5 @@
 /**
- * Unicode's normalization, with the same result on every runtime. dkv's letters are those of
+ * Unicode's normalization, with the same result on every runtime. dkv takes its letters from
  * Unicode 16 (`unicode_classes.ts`), but Bun 1.3 and Deno 2.2 know only Unicode 15.1. A client
  * there would otherwise find other words in a text than the nodes do.
  *
@@ -35,7 +35,7 @@ const DECOMPOSITIONS: Readonly<Record<string, string>> = {
 /** The ten outlined digits begin here. NFKD makes plain digits of them. */
 const OUTLINED_ZERO = 0x1ccf0;
 
-/** Todhri, Tulu-Tigalari, Gurung Khema, Kirat Rai, the outlined digits, and other scripts' marks. */
+/** Todhri, Tulu-Tigalari, Gurung Khema, Kirat Rai, outlined digits, and other scripts' marks. */
 const NEW_RANGES =
   "\\u{105c0}-\\u{105f3}\\u{11380}-\\u{113e2}\\u{16100}-\\u{16139}\\u{16d40}-\\u{16d79}" +
   "\\u{1ccf0}-\\u{1ccf9}\\u0897\\u{10d69}-\\u{10d6d}\\u{1e5ee}\\u{1e5ef}";

@@ -1,6 +1,8 @@
 /**
  * Prints how the runtime that runs this program divides and folds every code point: one line with
  * two digests for each block of code points. `words_interop_test.ts` compares the runtimes.
+ *
+ * @module
  */
 
 import { createHash } from "node:crypto";
