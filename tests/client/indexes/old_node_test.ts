@@ -3,7 +3,6 @@
  */
 
 import { assert, assertStringIncludes } from "@std/assert";
-import { Metadata, status } from "@grpc/grpc-js";
 import { z } from "zod";
 import { connect } from "../../../client/client.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
@@ -17,6 +16,7 @@ interface Request {
 const Ticket = z.object({ subject: z.string(), body: z.string() });
 
 needs(NODE_NEEDS, "indexes: words at an old node need an upgrade", async () => {
+  const { Metadata, status } = await import("@grpc/grpc-js");
   using node = await serveFake<Request>(({ indexes = [] }, call) => {
     const field = indexes.flatMap(({ fields }) => fields)
       .find((field) => field.split(".").includes(""));
