@@ -142,6 +142,10 @@ clientSteps("erased tenants", {
 
   "a revert of all tenants leaves out the erased ones, and names each once":
     inEachLayout(async (kv) => {
+      // A new shard's history may begin only with its first write, so each shard gets one.
+      const tenants = Array.from({ length: 100 }, (_, at) => `first${at}/a`);
+      await Promise.all(tenants.map((key) => kv.put(key, "")));
+      await kv.deleteRange({ prefix: "" });
       const keys = ["t1/a", "t2", "t3/a", "t5/a"];
       // The keys of t2 fill more than a page.
       const erased = [
