@@ -4,7 +4,7 @@
  *
  * ```text
  *   codes   │ 0 │ 1 │ 0 │ 2 │           one for each record
- *   texts   │ "open" │ "solved" │  │    the empty text stands for a missing field
+ *   texts   │ "open" │ "solved" │  │    a missing field is an empty text
  * ```
  *
  * As objects, the values would take several times the memory, and nobody could tell how much.

@@ -20,9 +20,9 @@ export interface Row {
 }
 
 export interface RowOptions extends CsvForm {
-  /** Further texts that stand for null without quotes, such as R's `NA`. */
+  /** Further texts that mean null in a cell without quotes, such as R's `NA`. */
   readonly null?: readonly string[];
-  /** The rows that begin after this line are no part of the table. */
+  /** The import ignores the rows that begin after this line. */
   readonly "last-line"?: number | undefined;
 }
 

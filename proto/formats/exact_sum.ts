@@ -75,7 +75,7 @@ export class ExactSum {
   }
 }
 
-/** How many digits a decimal has after its point; below 0 if an exponent stands for zeros. */
+/** How many digits a decimal has after its point; negative for a decimal such as 1e3. */
 export function placesOf({ digits, exponent }: Decimal): number {
   return digits.length - 1 - exponent;
 }

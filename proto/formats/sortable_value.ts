@@ -21,7 +21,7 @@ export const NULL_TYPE = 0,
   NUMBER_TYPE = 2,
   TEXT_TYPE = 3,
   DATE_TYPE = 4;
-/** An object that stands for no value of an index, or a number that is out of an index's range. */
+/** An object that an index can't hold, or a number that is out of an index's range. */
 export const OBJECT_TYPE = 8;
 
 /** Matches unless JavaScript sorts a text against all other texts as their UTF-8 is sorted. */

@@ -87,7 +87,7 @@ Deno.test("a transform on the way leaves a path unsettled", () => {
   assertEquals(under(z.preprocess(same, place), "town"), "absent, varying");
 });
 
-Deno.test("the types of a path are those of its values or their elements", () => {
+Deno.test("a path has the types of its values, or of their elements", () => {
   const typesOf = (field: z.ZodType) =>
     describePath(z.object({ field }), ["field"]).types;
   assertEquals(typesOf(text.nullable()), new Set(["string", "null"]));
