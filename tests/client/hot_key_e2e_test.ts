@@ -303,8 +303,11 @@ clientSteps("hot key", {
       fails("shared"),
       fails("shared"),
       kv.update("shared", plusOne, patient),
-      assertRejects(() =>
-        kv.update("aborted", plusOne, { ...patient, signal: abort.signal })
+      assertRejects(
+        () =>
+          kv.update("aborted", plusOne, { ...patient, signal: abort.signal }),
+        DOMException,
+        "aborted",
       ),
     ];
     try {

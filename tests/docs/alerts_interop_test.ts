@@ -798,7 +798,11 @@ programTest(
 
     await cluster.stop("node3");
     Deno.truncateSync(`${cluster.dataDir("node3")}/default.db`, 20_000);
-    await assertRejects(() => cluster.restart("node3"));
+    await assertRejects(
+      () => cluster.restart("node3"),
+      Error,
+      "default.db is damaged",
+    );
     assert((await alertsOf(cluster, () => {})).includes("DkvNodeNotReady"));
   },
 );
@@ -848,8 +852,11 @@ programTest(
     });
     const logIn = async () => {
       const login = { user: "ann", password: "wrong" };
-      await assertRejects(() =>
-        cluster.call("node1", "Users.LogIn", login, { timeoutMs: 30_000 })
+      await assertRejects(
+        () =>
+          cluster.call("node1", "Users.LogIn", login, { timeoutMs: 30_000 }),
+        Error,
+        "The user name or password is wrong",
       );
     };
     assertFired(await alertsOf(cluster, logIn), "wrong passwords");

@@ -150,7 +150,11 @@ Deno.test("@std: every assertion fails when it should", async () => {
     () => linked.assertRejects(() => Promise.resolve(1)),
     linked.AssertionError,
   );
-  await assertRejects(() => linked.assertRejects(() => linked.fail("thrown")));
+  await assertRejects(
+    () => linked.assertRejects(() => linked.fail("thrown")),
+    linked.AssertionError,
+    "Failed assertion: thrown",
+  );
   await assertRejects(
     () => Promise.reject(new TypeError("x y")),
     TypeError,

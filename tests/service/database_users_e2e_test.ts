@@ -10,7 +10,7 @@ import {
 } from "../harness/cluster.ts";
 import { endpoints, run as runDkv } from "../harness/dkv.ts";
 import { missingProgram, run } from "../harness/programs.ts";
-import { connect, Users } from "../../mod.ts";
+import { connect, OutcomeUnknownError, Users } from "../../mod.ts";
 
 const PASSWORD = "secret";
 
@@ -169,8 +169,9 @@ clusterTest(
     // The node can still forward writes, but receives no entries.
     cluster.proxy(leader, behind).pause();
     await owner.put("b", "of root", { lease });
-    await assertRejects(() =>
-      new LowLevel(ann).revoke(lease, { timeoutMs: 500 })
+    await assertRejects(
+      () => new LowLevel(ann).revoke(lease, { timeoutMs: 500 }),
+      OutcomeUnknownError,
     );
     cluster.reconnect(behind);
     assertEquals((await owner.get("b"))?.text(), "of root");

@@ -188,10 +188,13 @@ clientSteps("local reads", {
           await cached(cache, first === "put" ? "a" : "other");
           const abort = new AbortController(), { signal } = abort;
           const calls = Promise.all([
-            assertRejects(() =>
-              first === "put"
-                ? kv.put("c/a", "0", { signal })
-                : cache.get("a", { signal })
+            assertRejects(
+              () =>
+                first === "put"
+                  ? kv.put("c/a", "0", { signal })
+                  : cache.get("a", { signal }),
+              DOMException,
+              "aborted",
             ),
             cache.get("a"),
             cache.get("a"),
@@ -230,7 +233,10 @@ clientSteps("local reads", {
     assertEquals(cache.misses, misses);
 
     const [, entry] = await Promise.all([
-      assertRejects(() => kv.put("c/é", new Uint8Array(9 * 1024 * 1024))),
+      rejectsWith(
+        "REQUEST_TOO_LARGE",
+        kv.put("c/é", new Uint8Array(9 * 1024 * 1024)),
+      ),
       cache.get("é"),
     ]);
     assertEquals(entry?.toJSON(), stored!.toJSON());
@@ -386,7 +392,10 @@ clientSteps("local reads", {
     cluster.freeze("node1");
     try {
       // No mirror holds a write beyond its timeout.
-      await assertRejects(() => kv.put("f/b", "", { timeoutMs: 50 }));
+      await rejectsWith(
+        "OUTCOME_UNKNOWN",
+        kv.put("f/b", "", { timeoutMs: 50 }),
+      );
       await eventually("the mirror is stale", () => mirror.isStale);
       assertEquals(mirror.get("a")?.text(), "1");
       await eventually(

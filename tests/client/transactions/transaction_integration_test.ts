@@ -12,6 +12,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import { z } from "zod";
+import { DkvError } from "../../../base/errors.ts";
 import { type Client, connect, type Tx } from "../../../client/client.ts";
 import { toRange } from "../../../client/calls/keys.ts";
 import { LowLevel } from "../../../client/low_level.ts";
@@ -214,7 +215,9 @@ clientSteps("transactions", {
       await kv.increment("n");
       tx.put("never", "");
     }, { timeoutMs: 100 });
-    await assertRejects(() => busy);
+    // The outcome is unknown if the deadline passes while a commit is on its way.
+    const { code } = await assertRejects(() => busy, DkvError);
+    assertMatch(code, /^(DEADLINE_EXCEEDED|OUTCOME_UNKNOWN)$/);
     await rejectsWith(
       "DEADLINE_EXCEEDED",
       kv.transaction(() => new Promise(() => {}), { timeoutMs: 10 }),

@@ -185,8 +185,9 @@ test("closing the client ends its session, unless a write got no response", asyn
   const writer = await open(time, node);
   node.behave = noResponse;
   const abort = new AbortController();
-  const lost = assertRejects(() =>
-    writer.put("a", "b", { signal: abort.signal })
+  const lost = assertRejects(
+    () => writer.put("a", "b", { signal: abort.signal }),
+    OutcomeUnknownError,
   );
   await eventually("the put has arrived", () => ends().length === 2);
   abort.abort();

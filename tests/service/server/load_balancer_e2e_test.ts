@@ -136,7 +136,7 @@ clusterTest(
     await using front = new Proxy(broken.address("node1"));
     using etcd = await GrpcClient.open(front.address, ETCD_API);
     const put = () => etcd.unary("KV.Put", { key: bytes("a") });
-    await assertRejects(put);
+    await assertRejects(put, Error, "node1 is waiting for node2");
     front.target = healthy.address("node1");
     await eventually("the client reaches the healthy node", put);
   },
