@@ -11,7 +11,7 @@ import type { Client } from "../../client/client.ts";
 import { encodeExtendedJson } from "../../proto/formats/extended_json.ts";
 import type { Postgres } from "./postgres.ts";
 
-export const LIBRARY = "npm:better-auth@1.7.32";
+export const LIBRARY = "npm:better-auth@1.7.33";
 const ADAPTER = "../../client/adapters/better_auth.ts";
 const USERS_PER_WRITE = 500;
 /** Better Auth's default. It would renew a session that has a day less to live. */

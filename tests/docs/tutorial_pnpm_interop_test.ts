@@ -11,7 +11,7 @@ import { PackedProject } from "../harness/packed.ts";
 import { followInstallation, installCommandOf } from "./readme_steps.ts";
 import { cloneWithShop, runIn } from "./shared_project.ts";
 
-const PNPM = "pnpm@12.31.0";
+const PNPM = "pnpm@12.32.0";
 
 /** A registry that notes the paths of requests, and redirects them to npm's registry. */
 async function startRegistry() {

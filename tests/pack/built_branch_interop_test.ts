@@ -10,7 +10,7 @@ import { PackedProject } from "../harness/packed.ts";
 import { assertOnlyClient, npmCi } from "./partial_installs.ts";
 
 const page = "docs/runtimes.md";
-const MANAGERS = "pnpm@12.31.0 bun@1.3.0";
+const MANAGERS = "pnpm@12.32.0 bun@1.3.0";
 /** Uses the node, the command and a subpath, through the only name that every manager offers. */
 const PROGRAM = `
 import { execFileSync } from "node:child_process";
