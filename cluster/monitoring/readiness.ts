@@ -113,8 +113,8 @@ export interface ClusterContact {
   /** The address at which the other nodes should reach this node. */
   readonly ownAddress: string;
   readonly isMember: boolean;
-  /** The number of voters, including this node if it votes. */
-  readonly voterCount: number;
+  /** True if this node and the responsive voters together could elect a leader. */
+  readonly hasMajority: boolean;
   readonly otherVoters: readonly VoterContact[];
   readonly hasLeader: boolean;
   readonly appliedIndex: Index;
@@ -131,9 +131,7 @@ export function cutOffReason(contact: ClusterContact): string {
       : `${nodeId} at ${address}`;
   const missing = unreachable.find(({ refusal }) => refusal)?.refusal ??
     `cannot reach ${listed(unreachable.map(withAddress))}`;
-  if (2 * unreachable.length >= contact.voterCount) {
-    return `no majority: ${missing}`;
-  }
+  if (!contact.hasMajority) return `no majority: ${missing}`;
   if (contact.hasLeader) return behindReason(contact);
   const silent = otherVoters
     .filter(({ isResponsive, hasConnected }) => isResponsive && !hasConnected)

@@ -26,21 +26,28 @@ const READY = {
   stateVerdict: "same" as StateVerdict,
   appliedIndex: 100,
   commitIndex: 100,
+  /** The configurations during a change of the members. */
+  change: {} as Partial<
+    Pick<ProbedGroup, "appliedConfiguration" | "latestConfiguration">
+  >,
 };
 type NodeCondition = typeof READY;
 
 function groupIn(condition: NodeCondition): Omit<ProbedGroup, "probe"> {
   const { isMember, awaitsVote, appliedIndex, commitIndex } = condition;
   const isVoting = isMember && !awaitsVote;
+  const appliedConfiguration = {
+    ...simpleConfiguration(["node2", "node3"]),
+    voters: [...isVoting ? ["node1"] : [], "node2", "node3"],
+    votersOutgoing: awaitsVote ? ["node2", "node3"] : [],
+    learners: awaitsVote ? ["node1"] : [],
+  };
   return {
     member: "node1",
     isVoting,
-    appliedConfiguration: {
-      ...simpleConfiguration(["node2", "node3"]),
-      voters: [...isVoting ? ["node1"] : [], "node2", "node3"],
-      votersOutgoing: awaitsVote ? ["node2", "node3"] : [],
-      learners: awaitsVote ? ["node1"] : [],
-    },
+    appliedConfiguration,
+    latestConfiguration: appliedConfiguration,
+    ...condition.change,
     leader: condition.hasLeader ? "node2" : null,
     isLeader: false,
     commitIndex,
@@ -171,6 +178,33 @@ Deno.test("readiness: only a node with other data than the majority isn't ready"
   assertStringIncludes(undecided.reason, "different data");
   const lost = { hasRead: false, stateVerdict: "undecided" } as const;
   assertEquals(readinessOf({ ...READY, ...lost }).isReady, false);
+});
+
+Deno.test("readiness: during a change of the voters, a node names all that an election lacks", () => {
+  const [one, three] = [["node1"], ["node1", "node2", "node3"]];
+  const joint = (votersOutgoing: string[], voters: string[]) => (
+    { ...simpleConfiguration(voters), votersOutgoing }
+  );
+  for (
+    const [applied, latestConfiguration] of [
+      [one, joint(one, three)],
+      [one, simpleConfiguration(three)],
+      [three, joint(three, one)],
+    ] as const
+  ) {
+    const appliedConfiguration = simpleConfiguration(applied);
+    const { reason } = readinessOf({
+      ...READY,
+      hasRead: false,
+      hasLeader: false,
+      unreachableVoters: ["node2", "node3"],
+      change: { appliedConfiguration, latestConfiguration },
+    });
+    assertEquals(
+      reason,
+      "no majority: cannot reach node2 at b:1 and node3 at c:1",
+    );
+  }
 });
 
 Deno.test("readiness: a slow node keeps its clients longer than a node without a leader", () => {
