@@ -1,7 +1,8 @@
 /**
  * Measures the latencies of dkv and etcd on disks as slow as a cloud's. The puts are large enough
  * that SQLite commits, and that the journal changes its segments, several times in each turn. The
- * requests use etcd's API, and don't wait for earlier responses.
+ * requests use etcd's API, and don't wait for earlier responses. Before each turn, the kernel drops
+ * the store's files from its cache, as it does when memory is short.
  *
  * @module
  */
@@ -11,6 +12,7 @@ import { randomBytes } from "node:crypto";
 import { resolve } from "node:path";
 import { closedLoop } from "../../cli/load.ts";
 import { tempDir } from "../../tests/harness/needs.ts";
+import { dropFromCache } from "../../tests/harness/page_cache.ts";
 import { missingProgram } from "../../tests/harness/programs.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { rotated } from "./compare.ts";
@@ -137,6 +139,7 @@ async function takeTurn(
     figures: Figures;
   },
 ): Promise<void> {
+  await dropFromCache(store.directory);
   await using leader = await connectToLeader(store);
   const termBefore = await leader.term();
   const syncsBefore = await countSyncs(log, store.pids);

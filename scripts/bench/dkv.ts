@@ -113,6 +113,7 @@ export const deployDkv = (wrapper: readonly string[] = [], dir?: string) =>
       systems,
       bulk,
       addresses,
+      directory: cluster.path("data"),
       findLeader,
     };
   });

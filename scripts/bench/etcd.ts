@@ -77,7 +77,7 @@ function transactionSystem(findLeader: () => Promise<GrpcClient>): System {
 export async function deployEtcd(wrapper: readonly string[] = []) {
   const version = await versionOf("etcd");
   return version === null ? null : await deploy(async (stack) => {
-    const { addresses, processes, restart } = stack.use(
+    const { addresses, directory, processes, restart } = stack.use(
       await startEtcd({
         names: ["etcd1", "etcd2", "etcd3"],
         args: [QUOTA],
@@ -112,6 +112,7 @@ export async function deployEtcd(wrapper: readonly string[] = []) {
       processes,
       restart,
       addresses,
+      directory,
       findLeader,
     };
   });

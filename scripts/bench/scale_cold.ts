@@ -14,7 +14,7 @@ import { closedLoop } from "../../cli/load.ts";
 import type { Work } from "../../tests/harness/memory.ts";
 import { hashOf, idOf, userOf } from "../../tests/harness/user_records.ts";
 import { Figures } from "./figures.ts";
-import { evict } from "./page_cache.ts";
+import { evict } from "../../tests/harness/page_cache.ts";
 
 /** A server with the records of `user_records.ts`. Each read returns how many it has found. */
 export interface ColdReadable {

@@ -73,6 +73,8 @@ export interface Deployment extends AsyncDisposable {
 /** Nodes that serve etcd's API. */
 export interface EtcdApi extends Deployment {
   readonly addresses: readonly string[];
+  /** The files of all nodes are below this directory. */
+  readonly directory: string;
   /** Returns the position of the current leader in `addresses` and `pids`. */
   findLeader(): Promise<number>;
 }

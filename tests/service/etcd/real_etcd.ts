@@ -17,6 +17,8 @@ import { programTest } from "../../harness/programs.ts";
 export interface Etcd extends AsyncDisposable {
   /** `host:port` of the first member, for clients. */
   readonly address: string;
+  /** The data of all members is below this directory. */
+  readonly directory: string;
   readonly addresses: readonly string[];
   readonly processes: readonly Subprocess[];
   /** Kills the member with an index into `addresses`. */
@@ -85,6 +87,7 @@ export async function startEtcd(
   return {
     address,
     addresses,
+    directory: dir.path,
     processes,
     kill: (at) => processes[at]![Symbol.asyncDispose](),
     restart: (at) =>
