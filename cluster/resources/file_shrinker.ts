@@ -117,7 +117,8 @@ function* shrink(disk: ReplicaStorage, plan: Plan): Steps<void> {
   // Moved pages stay in memory until their commit, and the redo log doesn't show their size.
   if (disk.isCommitWaiting && !disk.tryCommit()) return;
   if (rows.commits.hasWalBacklog || !hasSurplus()) {
-    if (!disk.tryCommit()) return;
+    // The log shrinks only between transactions, and further writes would come during a read.
+    if (!disk.tryCommit({ readsAhead: false })) return;
     const outcome = rows.commits.shrinkWal();
     const hasEnded = outcome === "empty" && !hasSurplus();
     if (hasEnded || outcome === "blocked") plan.keptBytes = null;

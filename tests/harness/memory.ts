@@ -203,3 +203,20 @@ export class Memory implements AsyncDisposable {
     await this.#sampling;
   }
 }
+
+const MAIN_READS_SAMPLER = `
+const [pid] = Deno.args;
+console.log(/read_bytes: (\\d+)/.exec(Deno.readTextFileSync("/proc/" + pid + "/task/" + pid + "/io"))[1]);
+`;
+
+/** The part of {@linkcode Work.readBytes} for which the main thread of the process has waited. */
+export async function mainThreadReadBytesOf(pid: number): Promise<number> {
+  const args = [
+    "eval",
+    "--quiet",
+    "--no-config",
+    MAIN_READS_SAMPLER,
+    String(pid),
+  ];
+  return Number(await outputOf(args));
+}

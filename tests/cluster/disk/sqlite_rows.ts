@@ -50,10 +50,10 @@ export function appendRows(rows: SqliteRows, count: number): void {
   rows.save("store", last);
 }
 
-/** Resolves when no sync of the write-ahead log runs in the background. */
+/** Resolves when no sync or read of the write-ahead log runs in the background. */
 export async function walSynced({ file }: SqliteRows): Promise<void> {
   const { onWalProgress } = file;
-  while (file.wal.isSyncing) {
+  while (file.wal.isSyncing || file.wal.isReading) {
     await new Promise((resolve) => {
       file.onWalProgress = (error) => resolve(onWalProgress(error));
     });

@@ -104,6 +104,8 @@ class TestFile implements Disposable {
   async commit(): Promise<void> {
     await this.synced();
     addRow(this.rows, ROW_BYTES);
+    this.rows.commits.prepare();
+    await this.synced();
     this.rows.commits.commitInBackground();
     await this.synced();
   }
@@ -143,6 +145,18 @@ class TestFile implements Disposable {
     while (this.checkpointer.state === "working") this.checkpointer.finish();
   }
 
+  /** Lets the checkpointer finish, and waits until the restart of the log has begun. */
+  async restart(): Promise<void> {
+    const { file } = this.rows;
+    const { onWalProgress } = file;
+    this.copyAll();
+    assert(file.wal.isReading, "the restart must wait for a read");
+    await new Promise((resolve) => {
+      file.onWalProgress = (error) => resolve(onWalProgress(error));
+    });
+    file.onWalProgress = onWalProgress;
+  }
+
   /** Grows only with checkpoints. */
   get fileBytes(): number {
     return Deno.statSync(this.path).size;
@@ -171,7 +185,7 @@ directoryTest(
       const count = countOf(rows) + 1000;
       appendRows(rows, 1000);
       assertGreater(rows.file.redo.bytes, 0, "the rows are only in a buffer");
-      file.copyAll();
+      await file.restart();
       assert(
         rows.file.wal.isBusy,
         "no commit may come before the restart is synced",
@@ -194,7 +208,7 @@ directoryTest(
  */
 async function survivesAllCrashes(
   directory: string,
-  restart: (file: TestFile) => void,
+  restart: (file: TestFile) => unknown,
 ): Promise<boolean> {
   using file = new TestFile(`${directory}/file.db`);
   // The old log begins with a commit of one page, which could pass for the whole log.
@@ -205,7 +219,7 @@ async function survivesAllCrashes(
   await file.fill();
   const count = countOf(file.rows);
   const before = Deno.readFileSync(`${file.path}-wal`);
-  restart(file);
+  await restart(file);
   const after = Deno.readFileSync(`${file.path}-wal`);
   await file.synced();
   assertEquals(after.length, before.length);
@@ -247,7 +261,7 @@ function savedCountIn(path: string): number | null {
 directoryTest(
   "WriteAheadLog: a loss of power during the restart loses no commit",
   async (directory) => {
-    assert(await survivesAllCrashes(directory, (file) => file.copyAll()));
+    assert(await survivesAllCrashes(directory, (file) => file.restart()));
   },
 );
 
@@ -447,9 +461,14 @@ const MOMENTS: Record<string, (file: TestFile) => Promise<void>> = {
     rows.commits.commitInBackground();
   },
   "is draining": (file) => file.fill(),
+  "is being read": async (file) => {
+    await file.commit();
+    file.rows.commits.prepare();
+    assert(file.rows.file.wal.isReading);
+  },
   "is restarting": async (file) => {
     await file.fill();
-    file.copyAll();
+    await file.restart();
     assert(file.rows.file.wal.isSyncing);
   },
 };
