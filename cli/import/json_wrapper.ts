@@ -17,7 +17,7 @@ const NAMES_MAX = 100;
 class Outline {
   /** The number of open objects around that array. */
   depth = 0;
-  /** For each of these objects, the name of its current field, as it is written. */
+  /** For each of these objects, the name of its current field. */
   readonly #names: string[] = [];
   #arrays = 0;
   #path = "";
@@ -44,7 +44,7 @@ class Outline {
     } else if (character === "{") this.depth++;
     else if (character === "}" && this.depth > 0) this.depth--;
     else if (character === ":" && this.depth > 0 && this.depth <= NAMES_MAX) {
-      this.#names[this.depth - 1] = this.#string;
+      this.#names[this.depth - 1] = unescaped(this.#string);
     }
     return this.#arrays > 0 ? this.#path : null;
   }
@@ -59,6 +59,16 @@ class Outline {
 
   #currentPath(): string {
     return this.#names.slice(0, this.depth).join(".");
+  }
+}
+
+/** Python writes the name `é` as `\u00e9`. A name that isn't valid JSON keeps its escapes. */
+function unescaped(name: string): string {
+  if (!name.includes("\\")) return name;
+  try {
+    return JSON.parse(`"${name}"`);
+  } catch {
+    return name;
   }
 }
 
@@ -87,7 +97,8 @@ export function arrayAdvice(text: string): string {
  * Keeps only the array at a path of each object, and all ends of lines, so that the lines keep
  * their numbers.
  *
- * @throws {LineError} if an object lacks the array, or doesn't end.
+ * @throws {LineError} if an object lacks the array or doesn't end, or if text is outside the
+ *   objects. Such text may be a server's error in the place of a page of records.
  */
 export async function* onlyArray(
   pieces: AsyncIterable<string>,
@@ -104,7 +115,10 @@ export async function* onlyArray(
       hasArray ||= isInArray;
       if (isInArray || character === "\n") kept += character;
       if (character === "\n") line++;
-      if (!wasOpen || outline.isOpen) continue;
+      if (outline.isOpen || (!wasOpen && /\s/.test(character))) continue;
+      if (!wasOpen) {
+        throw new LineError(line, "has text outside of a JSON object");
+      }
       if (!hasArray) {
         throw new LineError(line, `has no array ${path}, which --array names`);
       }

@@ -179,3 +179,20 @@ Deno.test("json_records: each object must have the named array, and must end", (
       /^4: has no field id.* \(record 2\)$/,
     ],
   ]));
+
+Deno.test("json_records: text between the objects with the named array is refused", () =>
+  assertRefused(json({ array: "data" }), [
+    ['{"data":[{"id":1}]}\nBad Gateway\n{"data":[]}', /^2: .*outside/],
+    ['{"data":[{"id":1}]}\n\n"busy"', /^3: .*outside/],
+    ['{"data":[{"id":1}]}}', /^1: .*outside/],
+  ]));
+
+Deno.test("json_records: the path of the array may be written with escapes", async () => {
+  const text = String.raw`{"donn\u00e9es":{"a\/b":[{"id":1}]}}`;
+  const array = "données.a/b";
+  assertEquals(
+    await recordsOf(json({ array }), text),
+    await recordsOf(json(), '{"id":1}'),
+  );
+  await assertRefused(json(), [[text, /--array '?données\.a\/b'?$/]]);
+});
