@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { ConditionMessage } from "../proto/formats/field_condition.ts";
+import type { ConditionMessage } from "../proto/formats/filter_message.ts";
 import { typedValueJson } from "../proto/formats/index_text.ts";
 
 export const COMPARISONS = [

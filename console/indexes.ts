@@ -15,6 +15,7 @@ import type { IndexInfo } from "../client/indexes/indexes.ts";
 import {
   fieldText,
   hasWords,
+  isPath,
   parseField,
   pathOfField,
   sortFieldsOf,
@@ -305,7 +306,7 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
       const paths = typedFields(answer("Words"));
       if (
         answer("Words").trim() &&
-        paths.some((path) => path.split(".").includes(""))
+        !paths.every(isPath)
       ) {
         throw new Error(
           "Write the Words as fields with commas, such as subject, body.",

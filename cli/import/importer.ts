@@ -26,6 +26,7 @@ import { noteRefused, refusedJson } from "../refused_keys.ts";
 import { note, ProgressBar, StopSignals } from "../terminal.ts";
 import { PATIENT, summary } from "../transfer.ts";
 import { noteMomentBefore } from "../way_back.ts";
+import { lacksSeparator } from "../../client/calls/separator.ts";
 import { BatchWriter } from "./batch_writer.ts";
 import { csvRecords } from "./csv_records.ts";
 import { exportLines } from "./export_lines.ts";
@@ -116,17 +117,21 @@ function formatOf(cli: ImportInvocation): Format {
     "decimal",
     "zone",
   ] as const;
+  const ofCsv = [
+    "delimiter",
+    "header-line",
+    "last-line",
+    "null",
+    "unquoted",
+  ] as const;
   if (csv) cli.refuse(["array"], "can't be combined with --csv");
-  else {cli.refuse(
-      ["delimiter", "header-line", "last-line", "null", "unquoted"],
-      "requires --csv",
-    );}
+  else cli.refuse(ofCsv, "requires --csv");
   if (prefix === undefined) {
     cli.refuse([...ofRecords, "old-prefix"], "requires --prefix P");
     return exportLines({ isUnverified });
   }
   // Otherwise, `--prefix user` would make the key `user7`, which no collection has.
-  if (!/(^|[/:])$/.test(prefix)) {
+  if (lacksSeparator(prefix)) {
     throw new UsageError(
       `--prefix must end in / or :, as in --prefix ${
         quoteForShell(`${prefix}/`)

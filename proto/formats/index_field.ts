@@ -28,6 +28,11 @@ interface Fields {
   readonly fields: readonly string[];
 }
 
+/** True for a path such as `profile.city`: names with dots between them, none of which is empty. */
+export function isPath(text: string): boolean {
+  return !text.split(".").includes("");
+}
+
 /** The first field of an index of the words at these paths. */
 export function wordsField(paths: readonly string[]): string {
   return paths.join("..") + WORDS_SUFFIX;
