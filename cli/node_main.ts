@@ -1,12 +1,12 @@
 /**
- * The program that launchers start for a node: `dkv node`, without the other commands and the
- * client library.
+ * The program of a node's process: `dkv node`, without the other commands and the client library. A
+ * launcher starts it, which is a command that runs nodes as its children (`launch/launcher.ts`).
  *
  * @module
  */
 
-// The command imports these modules dynamically. For such an import, Deno would also read all that
-// the modules may import later, such as the files of the console.
+// `dkv node` imports the first two modules dynamically. Unless they are loaded already, Deno then
+// also reads every file that they may import later, such as the files of the console.
 import "../node.ts";
 import "./launch/node_config.ts";
 import { node } from "./commands/node.ts";

@@ -3,8 +3,8 @@
  * same.
  *
  * A dialog never ends in silence. Once its work has begun, nothing closes it: Cancel and Escape ask
- * the work to stop, and the dialog then says what was done, what wasn't, and the way back. A plain
- * success closes the dialog, and leaves a notice.
+ * the work to stop, and the dialog then says what was done, what wasn't, and how to undo it. A
+ * plain success closes the dialog, and leaves a notice.
  *
  * @module
  */
@@ -35,13 +35,16 @@ export interface Progress {
 }
 
 /** What an action gets while it runs. An action of one write needs neither member. */
-export interface Work {
+export interface ActionContext {
   /**
    * Call it at the start and after each step. It throws once the user has cancelled, so the work
    * ends between two steps, where its numbers are exact.
    */
   report(progress: Progress): void;
-  /** Aborted when the user cancels; after a `report`, only if the next one takes too long. */
+  /**
+   * Aborted when the user cancels. If the action has called `report`, the signal first waits some
+   * seconds, so that the current step can end, and the next `report` can stop the action.
+   */
   readonly signal: AbortSignal;
 }
 
@@ -67,7 +70,10 @@ export interface Action {
    * Makes the change. If it resolves with something to show, the dialog stays open and shows that;
    * otherwise it closes.
    */
-  run(answers: Answers, work: Work): Promise<ComponentChildren | void>;
+  run(
+    answers: Answers,
+    context: ActionContext,
+  ): Promise<ComponentChildren | void>;
 }
 
 /**
@@ -219,7 +225,8 @@ interface Running {
 
 /**
  * Runs an action, and resolves with what the dialog must show; with nothing after a plain success.
- * Rejects if the error says all, so that the user can correct the answers.
+ * Rejects with the action's error unless the user must learn how far the action has got. The form
+ * then shows that error, and the user can correct the answers.
  */
 async function outcomeOf(
   action: Action,

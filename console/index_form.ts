@@ -1,6 +1,7 @@
 /**
- * An index as forms, URLs and commands have it: its prefix is `Bytes`, and its conditions are
- * texts.
+ * Converts between the two forms of an index. An `IndexDefinition` is what the client library
+ * takes. An `Index` has only texts, so that forms, URLs and commands can hold it: its prefix has
+ * one character for each byte, and the values of its conditions are JSON.
  *
  * @module
  */
@@ -41,9 +42,8 @@ export function fromDefinition(definition: IndexDefinition): Index {
   return toIndex(definition, new Prefix(""));
 }
 
-export function toDefinition(
-  index: Index,
-): IndexDefinition {
+/** @throws {Error} if a field has two conditions. */
+export function toDefinition(index: Index): IndexDefinition {
   const { prefix, where = [] } = index;
   const values = new Map(
     where.map(({ field, equals }) => [field, typedValue(equals)]),

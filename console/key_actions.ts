@@ -11,7 +11,12 @@ import { History } from "../client/history.ts";
 import { LowLevel, type Transaction } from "../client/low_level.ts";
 import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
 import { denoKvParts, folderRange } from "../proto/formats/folder.ts";
-import { type Action, type Progress, UNTYPABLE, type Work } from "./action.ts";
+import {
+  type Action,
+  type ActionContext,
+  type Progress,
+  UNTYPABLE,
+} from "./action.ts";
 import { type Bytes, keyRange, keysIn, node, type ShownEntry } from "./api.ts";
 import {
   commandText,
@@ -213,15 +218,18 @@ export function deleteFolderAction(
         prefix: keyWord(prefix),
         database: database.name,
       }),
-    run: (_, work) =>
-      deleteFolder(prefix, { ...work, database: database.name, keys }),
+    run: (_, context) =>
+      deleteFolder(prefix, { ...context, database: database.name, keys }),
   };
 }
 
 /** `keys` is the number of keys that the user has confirmed. */
 async function deleteFolder(
   prefix: Bytes,
-  { database, keys, report, signal }: Work & { database: string; keys: number },
+  { database, keys, report, signal }: ActionContext & {
+    database: string;
+    keys: number;
+  },
 ) {
   report({ done: "0 keys deleted", wayBack: () => null });
   const folder = keysIn(folderRange(prefix));

@@ -2,9 +2,9 @@
  * The page with the tree of keys. The selected key, or the records of a folder or a query, are
  * beside the tree, and in a narrow window above it.
  *
- * A folder shows its exact number of keys. A size with `~` is estimated from its first keys. The
- * first elements of a key of Deno KV are its folders. The tree and the open key follow changes
- * within two seconds, and the results of a search every 20 seconds.
+ * A folder is a prefix that ends in `/` or `:`, or the first elements of a key of Deno KV. It shows
+ * its exact number of keys. A size with `~` is estimated from its first keys. The tree and the open
+ * key follow changes within two seconds, and the results of a search every 20 seconds.
  *
  * @module
  */
@@ -121,7 +121,10 @@ async function browse(
   };
 }
 
-/** Unlike `get`, a list has only one attempt, and can leave out the value. */
+/**
+ * Reads one key by a list. `get` would retry during an outage, while the page should show the error
+ * at once, and `get` can't leave out the value.
+ */
 async function readEntry(
   kv: Client,
   { key, ...options }: ListOptions & { key: Bytes },
@@ -440,7 +443,8 @@ function FolderPanel(props: IndexesProps): VNode {
     tools,
     keys > 0 && filter === null && refusal,
     hasForm && h(ScanForm, props),
-    // A scan outlasts a failed count, for example one that the quota has refused.
+    // The results of a filter don't need the count. So they stay on the page if the count fails,
+    // for example because of the quota.
     filter === null
       ? when(loaded, (keys) => h(FolderTable, { ...props, keys }))
       : h(ScanResults, {

@@ -26,9 +26,9 @@ import { readingText } from "../proto/formats/index_text.ts";
 import {
   type Action,
   actionButton,
+  type ActionContext,
   commandLine,
   type Progress,
-  type Work,
 } from "./action.ts";
 import { keysIn, node, prefixRange } from "./api.ts";
 import { indexCommand, keyView } from "./display.ts";
@@ -312,13 +312,13 @@ function deleteAction(props: QueryProps, count: number): Action {
     isDestructive: true,
     ...all && { confirmation: "all" },
     command: () => indexCommand("del", index, { ...words, all, database }),
-    run: (_, work) => deleteRecords(props, { ...work, count }),
+    run: (_, context) => deleteRecords(props, { ...context, count }),
   };
 }
 
 async function deleteRecords(
   props: QueryProps,
-  { count, report, signal }: Work & { count: number },
+  { count, report, signal }: ActionContext & { count: number },
 ) {
   const { index, database: { name: database } } = props;
   report({ done: "0 records deleted", wayBack: () => null });

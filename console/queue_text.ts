@@ -49,9 +49,10 @@ export function stateBadge(status: ListedQueue): ComponentChildren {
     return badge("paused for all tenants (inherited)", "warn");
   }
   if (status.isPaused) return badge("paused", "warn");
-  const isDeserted = status.ready > 0 && status.listeners === 0 &&
+  // The listeners of a declaration serve each tenant's queue, but its `listeners` leaves them out.
+  const lacksListeners = status.ready > 0 && status.listeners === 0 &&
     !status.isDeclared;
-  return isDeserted && badge("no listeners", "bad");
+  return lacksListeners && badge("no listeners", "bad");
 }
 
 /** A value in one line. The queue of Deno KV has values in V8's format, which are decoded. */

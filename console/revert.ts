@@ -9,7 +9,7 @@ import { useState } from "preact/hooks";
 import { toLatin1 } from "../base/encoding/latin1.ts";
 import { counted, formatCount } from "../base/encoding/text.ts";
 import { type Diff, History, type RevertResult } from "../client/history.ts";
-import type { Action, Progress, Work } from "./action.ts";
+import type { Action, ActionContext, Progress } from "./action.ts";
 import { type Bytes, keysIn, node, type Range } from "./api.ts";
 import { commandText, keyText, keyView, keyWord } from "./display.ts";
 import { BATCH_TIMEOUT_MS } from "./last_change.ts";
@@ -98,13 +98,13 @@ export function revertAction(span: Span): Action {
     isDestructive: true,
     ...span.range.start === "" && { confirmation: "all" },
     command: () => commandText("revert", operands, options),
-    run: (_, work) => revert(span, work),
+    run: (_, context) => revert(span, context),
   };
 }
 
 async function revert(
   span: Span,
-  { report, signal }: Work,
+  { report, signal }: ActionContext,
 ): Promise<ComponentChildren> {
   const { database, key, prefix, range } = span;
   report({ done: "0 keys reverted", wayBack: () => null });

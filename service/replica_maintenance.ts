@@ -32,6 +32,7 @@ export interface MaintainedReplica {
 }
 
 export interface ReplicaMaintenanceOptions {
+  /** Where a call waits until the replica may answer it. */
   readonly gate: ReadGate;
   readonly admission: Pick<Admission, "check" | "timeoutOf">;
   readonly audit: Audit;
@@ -51,7 +52,10 @@ export class ReplicaMaintenance {
 
   // ---------------------------------------------------------------- history
 
-  /** Compacts the history: no revision before `revision` can be read afterwards. */
+  /**
+   * Compacts the history: no revision before `revision` can be read afterwards. With `raise`, a
+   * store whose revision is lower jumps to `revision`, instead of refusing the request.
+   */
   async compact(
     request: { revision: number } & Partial<CompactRequest>,
     options: CallOptions,
@@ -105,8 +109,9 @@ export class ReplicaMaintenance {
   async #transfer(nodeId: string, options: CallOptions): Promise<string> {
     const action = "transfer the leadership";
     const access = { type: "administer", action } as const;
-    // Stale: without a majority, the error should be about the transfer, not about a read.
     const { gate, admission } = this.#options;
+    // The permission is checked by a stale read. Without a majority, a linearizable read would
+    // fail, and the caller would get an error about a read instead of the transfer.
     await waitAt(gate, access, { ...options, allowStale: true });
     admission.check(access, options.caller);
     const { configuration, term: before } = this.#group.core;

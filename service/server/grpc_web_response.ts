@@ -44,7 +44,8 @@ export interface GrpcWebWriterOptions
  * - `unary`: the message is collected, so that it can get a `Content-Length`, or be replaced by an
  *   error.
  * - `streamed`: each piece is sent at once, and an error follows the messages. A unary call that
- *   begins with a heartbeat is also streamed, because a heartbeat must not wait.
+ *   begins with a heartbeat is also streamed. A heartbeat is an empty message that shows the client
+ *   that the node is alive, so it must not wait (`proto/formats/heartbeat.ts`).
  */
 type Pace = "undecided" | "unary" | "streamed";
 

@@ -20,6 +20,8 @@ export const GRANT: CommandDefinition<GrantRequest, "lease"> = {
         `The TTL of a lease must be ${min} to ${max} ms, not ${ttlMs} (leaseTtlMsMin, leaseTtlMsMax)`;
       throw new DkvError("LEASE_INVALID", text);
     }
+    // With 0, the store chooses the id. A key with a TTL has its deadline in the place of a lease's
+    // id, so no lease may get an id that would be read as a deadline.
     if (lease !== 0n && !isLease(lease)) {
       const text =
         `The lease id ${lease} is reserved for the deadlines of keys`;

@@ -1,5 +1,6 @@
 /**
- * Reads the values of entries. That takes one step, unless the disk is slow.
+ * Reads the values of versions that a search of the key index has found. The key index has no
+ * values, so they come from the rows on disk. That takes one step, unless the disk is slow.
  *
  * @module
  */
@@ -9,33 +10,37 @@ import { entryWith, type KeyVersion, type ReadPoint } from "../range.ts";
 import type { Entry } from "../../proto/generated/kvstore.ts";
 import type { SomeValues } from "../rows.ts";
 
-/** The state in which a search has found the entries. */
+/** The store in which the versions were found, and the moment at which it was searched. */
 interface Origin {
   readonly source: {
-    values(metas: readonly KeyVersion[], at: ReadPoint): SomeValues;
+    /** Leaves some values undefined if the step's time is up, but reads at least one. */
+    values(versions: readonly KeyVersion[], at: ReadPoint): SomeValues;
   };
   readonly at: ReadPoint;
 }
 
+/** The values, in the order of `versions`. Each further step reads those that are still missing. */
 export function* readValues(
-  metas: readonly KeyVersion[],
+  versions: readonly KeyVersion[],
   { source, at }: Origin,
 ): Steps<Uint8Array[]> {
-  const values = source.values(metas, at);
+  const values = source.values(versions, at);
   while (values.includes(undefined)) {
     yield;
-    const gaps = [...metas.keys()].filter((gap) => values[gap] === undefined);
-    const found = source.values(gaps.map((gap) => metas[gap]!), at);
-    for (const [i, gap] of gaps.entries()) values[gap] = found[i];
+    const missing = [...versions.keys()].filter((index) =>
+      values[index] === undefined
+    );
+    const found = source.values(missing.map((index) => versions[index]!), at);
+    for (const [i, index] of missing.entries()) values[index] = found[i];
   }
   return values as Uint8Array[];
 }
 
 /** With `keysOnly`, the entries get empty values, which needs no read. */
 export function* readEntries(
-  metas: readonly KeyVersion[],
+  versions: readonly KeyVersion[],
   options: Origin & { readonly keysOnly?: boolean },
 ): Steps<Entry[]> {
-  const values = options.keysOnly ? [] : yield* readValues(metas, options);
-  return metas.map((meta, i) => entryWith(meta, values[i]));
+  const values = options.keysOnly ? [] : yield* readValues(versions, options);
+  return versions.map((version, i) => entryWith(version, values[i]));
 }
