@@ -23,16 +23,19 @@ export const ROWS_MAX = 256;
 export const ARRAY_BYTES = 200;
 const VIEW_BYTES = 120;
 
-/** A value is a record with readable fields, may be a record to a client, or is no record. */
+/**
+ * What the stored value of a row is. `picked`: a record, whose fields are in the columns.
+ * `unreadable`: the node can't parse it, but a client may read it as a record. `noRecord`: neither.
+ */
 export const ROW_KINDS = { picked: 0, unreadable: 1, noRecord: 2 } as const;
 
 /** Follows each text. Otherwise, the digits of two numbers would run together. */
 const SPACE = 0x20;
-/** The slots of a writer. Few of a column's texts share a slot. */
+/** The size of the hash table in which a writer finds repeated texts. Few texts collide in it. */
 const SLOTS = 4 * ROWS_MAX;
 /** From this length on, native code copies a text faster than a loop. */
 const NATIVE_BYTES_MIN = 64;
-/** Finds no field, but builds values. */
+/** A picker without field names. It only serves to turn JSON texts into values. */
 const NO_PICKER = new FieldPicker([]);
 /**
  * The text of a date is a zero byte, with which no JSON begins, and the date's Unix time. Parsing

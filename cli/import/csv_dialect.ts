@@ -1,8 +1,8 @@
 /**
- * How a CSV file is written. Its header, the first row that isn't empty, shows that. The delimiter
- * is the one with which the header has the column of the key. Without a key, it is the only one
- * that divides the header. If the header has spaces around its names, the spaces around all cells
- * are padding.
+ * Finds out how a CSV file is written, from its header: the first row that isn't empty. With
+ * `--key`, the delimiter is the character that gives the header a column of that name. Otherwise,
+ * it is the only possible delimiter that occurs in the header. If the header has spaces around its
+ * names, the spaces around all cells are padding.
  *
  * @module
  */
@@ -24,7 +24,10 @@ export interface CsvForm {
 
 /** The options of csv-parse for one file. */
 export interface Dialect extends Options {
-  /** Several only for a table with one column, so that none of them passes for text. */
+  /**
+   * A table with one column doesn't show its delimiter, and gets all of them. A row with a second
+   * cell is then refused, instead of being read as one text.
+   */
   readonly delimiter: string[];
   readonly from_line: number;
 }
@@ -65,8 +68,8 @@ export function dialectOf(head: string, form: CsvForm): Dialect {
     headerOf(head, { ...base, trim: true, ...options });
   const all = given ? [DELIMITERS[given]] : Object.values(DELIMITERS);
   const delimiter = key === undefined
-    ? dividing(all, header)
-    : showing(key, { all, header });
+    ? delimitersWithoutKey(all, header)
+    : delimiterForKey(key, { all, header });
   if (delimiter.length === 0) throw headerError(head, { key, from_line });
   const trim = header({ delimiter }).join() !==
     header({ delimiter, trim: false }).join();
@@ -74,7 +77,7 @@ export function dialectOf(head: string, form: CsvForm): Dialect {
 }
 
 /** The first delimiter with which the header has the column of the key, or none. */
-function showing(
+function delimiterForKey(
   key: string,
   { all, header }: {
     all: string[];
@@ -90,7 +93,7 @@ function showing(
 }
 
 /** The delimiters of a file without a key; none if the header leaves a doubt. */
-function dividing(
+function delimitersWithoutKey(
   all: string[],
   header: (options: Options) => readonly string[],
 ): string[] {

@@ -40,7 +40,7 @@ interface Style extends Pick<TypeOptions, "decimal" | "zone"> {
   readonly mayHaveThousands: boolean;
 }
 
-/** No zone is further from UTC. */
+/** Every time zone is less than a day from UTC. */
 const DAY_MS = 86_400_000;
 const NULL_ADVICE = "If a CSV file has a word for null, pass it as --null TEXT";
 const NUMBER = /^([+-]?)(?=[.,]?\d)(\d*)(?:([.,])(\d+))?(e[+-]?\d+)?$/i;
@@ -148,8 +148,8 @@ function dateOf(written: string, zone: TimeZone | undefined): Date {
 }
 
 /**
- * When the clocks of a zone show a time, or begin a day. `localMs` is the Unix time at which a
- * clock in UTC does.
+ * The instant at which the clocks of a zone show a time, or with `isDay`, begin a day. `localMs` is
+ * that time, read as if it were in UTC.
  */
 function instantOf(
   localMs: number,

@@ -48,8 +48,8 @@ export interface RecordProof {
     | "invalid"
     | "undecided";
   /**
-   * True if the upgrades succeed, change no entry and open no gap. Whatever schema a later release
-   * has, it can then only fill the gaps that the store knows of.
+   * True if the upgrades succeed, change no entry, and remove no indexed field. Any schema, even in
+   * a later release of the program, can then only fill the gaps that the store knows of.
    */
   readonly survivesUpgrades: boolean;
 }

@@ -1,7 +1,7 @@
 /**
- * Makes the fields by which an index selects count among the paths of a scan. An index selects
- * whole records, so the sum of `lines.cents` for `equals: "pear"` on `lines.sku` would otherwise
- * add all lines of the orders that have a pear.
+ * Refuses a scan if a field by which its index selects shares an array with another path of the
+ * scan. An index selects whole records, so the sum of `lines.cents` for `equals: "pear"` on
+ * `lines.sku` would otherwise add all lines of the orders that have a pear.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
- * What the run of a transaction needs to get its answers from elsewhere than its own requests. Live
- * views use that to share and keep answers (`live/view_reader.ts`).
+ * The interface through which a live view answers the reads of its transaction. Without it, each
+ * run of each view would send all its reads, even if their answers are known
+ * (`live/view_reader.ts`).
  *
  * @module
  */

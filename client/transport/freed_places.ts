@@ -1,9 +1,10 @@
 /**
- * The places that answered calls leave to the calls that follow them (`line.ts`).
+ * Lets a call take the place of a call that was just answered, in a line that refuses new calls
+ * because of an overload (`line.ts`). Otherwise, a program's work would fail between two calls.
  *
  * A program that awaits a get and then makes a put adds no load, but the put looks like a new call.
- * What tells it from the call of a new request is that the program makes it in the microtasks that
- * the answer has started. A new request needs another task of the event loop.
+ * The client tells them apart by their time: the program makes the put in the microtasks that the
+ * answer has started, whereas new work begins in another task of the event loop.
  *
  * @module
  */

@@ -3,7 +3,7 @@
  * Unicode 16 (`unicode_classes.ts`), but Bun 1.3 and Deno 2.2 know only Unicode 15.1. A client
  * there would otherwise find other words in a text than the nodes do.
  *
- * So no runtime gets to see the characters whose normalization Unicode 16 has introduced. They are
+ * So the characters whose normalization is new in Unicode 16 never reach `normalize`. They are
  * decomposed by a table, and are neither composed again nor sorted among other marks.
  *
  * @module

@@ -21,6 +21,7 @@ interface SharedPart {
   readonly pair: readonly [PropertyPath, PropertyPath];
   /** The arrays at this many names or fewer don't count, because `some` has chosen an element. */
   readonly chosen: number;
+  /** True if one of the two paths is summed or grouped, for which the error has other advice. */
   readonly isTotaled: boolean;
 }
 
@@ -34,9 +35,9 @@ export class SharedArrays {
   }
 
   /**
-   * Watches a path beside some others, which all begin at the top of the record. A path may be used
-   * twice. Without `allowsSame`, that holds only for an array at its end, whose elements are the
-   * values themselves.
+   * Makes `check` refuse the records in which `first` and one of the `others` lead through the same
+   * array. All paths begin at the top of the record. Two equal paths are allowed. Without
+   * `allowsSame`, they are allowed only if their sole array is the field at their end.
    */
   watch(
     first: PropertyPath,

@@ -24,7 +24,7 @@ export const NULL_TYPE = 0,
 /** An object that an index can't hold, or a number that is out of an index's range. */
 export const OBJECT_TYPE = 8;
 
-/** Matches unless JavaScript sorts a text against all other texts as their UTF-8 is sorted. */
+/** The code units that JavaScript's `<` may sort differently from an index, which sorts UTF-8. */
 const SORTS_DIFFERENTLY = /[\ud800-\uffff]/;
 /** A number keeps this many digits of a decimal, unless the decimal is extremely large or small. */
 const KEPT = { digits: 15, exponent: 300 } as const;
@@ -46,7 +46,7 @@ export function dateMsOf(json: unknown): number {
   return isDate(date) ? date.getTime() : NaN;
 }
 
-/** One object serves for value after value, so that a scan allocates nothing for a record. */
+/** A scan reuses one such object for each value, so that it allocates nothing for a record. */
 export class SortableValue {
   /** The value as parsed JSON. */
   json: unknown = null;
@@ -57,7 +57,7 @@ export class SortableValue {
   text = "";
   /** For a number that is stored as a finite decimal: its digits. */
   decimal: Decimal | undefined;
-  /** True for a text that `<` compares rightly with any other text. Only operands know that. */
+  /** True for an operand's text without `SORTS_DIFFERENTLY`. It is compared without encoding. */
   #isNarrow = false;
 
   /**

@@ -28,12 +28,18 @@ import {
  */
 export type RecordRefusal = string;
 
-/** How a record is read: by the node or like it, with or without a schema, or after its read. */
-export type Reading = "stored" | "wary" | "read";
+/**
+ * The form in which totals get a record.
+ *
+ * - `"stored"`: as it is stored, in a collection without a schema.
+ * - `"beforeSchema"`: as it is stored, although a schema may still fill or refuse its fields.
+ * - `"read"`: as the client's read returns it, after the upgrades and the schema.
+ */
+export type Reading = "stored" | "beforeSchema" | "read";
 
-/** The refusal of a stored record whose read will decide. Nobody sees it. */
+/** Refuses a stored record that the client must read first. No program gets to see this text. */
 export const LEFT_TO_READ: RecordRefusal = "needs a read";
-/** A shorter text has fewer bytes than a group may have. */
+/** A shorter text always fits the limit for a group's name, so it needn't be encoded to check. */
 const SHORT_TEXT_LENGTH = CLIENT_LIMITS.indexTupleBytesMax / 4;
 
 /** One path of `of`. */
@@ -75,12 +81,12 @@ export class GroupField {
 
   read(fields: PickedFields, reading: Reading): RecordRefusal | null {
     const { values, count, hasGap } = this.path.read(fields);
-    if (hasGap && reading === "wary") return LEFT_TO_READ;
+    if (hasGap && reading === "beforeSchema") return LEFT_TO_READ;
     for (let at = 0; at < count; at++) {
       const value = values[at]!, { type } = value;
       if (this.#bounds.length > 0) {
         const isOther = type !== NULL_TYPE && type !== this.#bounds[0]!.type;
-        if (isOther && reading === "wary") return LEFT_TO_READ;
+        if (isOther && reading === "beforeSchema") return LEFT_TO_READ;
       } else if (type === OBJECT_TYPE || isTooLong(value)) {
         return `its field ${
           JSON.stringify(this.field)
@@ -165,7 +171,7 @@ export class TotalsPlan {
     reading: Reading,
   ): RecordRefusal | null {
     const { values, count, hasGap } = path.read(fields);
-    if (hasGap && reading === "wary") return LEFT_TO_READ;
+    if (hasGap && reading === "beforeSchema") return LEFT_TO_READ;
     for (let at = 0; at < count; at++) {
       const value = values[at]!, { type } = value;
       if (type === NULL_TYPE) continue;

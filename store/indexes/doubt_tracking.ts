@@ -91,7 +91,10 @@ export class DoubtTracking {
     }
   }
 
-  /** While two releases run, the mark stays with the one that proves it, or else the newer one. */
+  /**
+   * Two releases of a program may store marks at the same time. A proved mark wins, then the mark
+   * with more upgrades, and then the mark with the later revision.
+   */
   #saveMark(
     found: FoundIndex,
     { mark, revision }: { mark: CheckMark; revision: number },

@@ -19,7 +19,7 @@ interface Origin {
   readonly at: ReadPoint;
 }
 
-/** The values, in the order of `versions`. Each further step reads those that are still missing. */
+/** The values, in the order of `versions`. Each further step reads some missing values. */
 export function* readValues(
   versions: readonly KeyVersion[],
   { source, at }: Origin,

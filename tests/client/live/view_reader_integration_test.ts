@@ -69,7 +69,10 @@ class Steps<Result> implements AsyncDisposable {
     );
   }
 
-  /** Makes each view run, after some further writes in the same revision. Returns what was sent. */
+  /**
+   * Changes a key that all views read, in one transaction with `write`, and waits for their next
+   * results. Returns the reads that the views have sent to the node for these results.
+   */
   async next(write = (_: Tx): unknown => null): Promise<string[]> {
     const step = `${++this.#step}`;
     await this.#kv.transaction(async (tx) => {
