@@ -13,11 +13,13 @@
  *        └─ the watch failed ┘  └────────────────────────────────────────┘
  * ```
  *
- * That takes three round trips. So with its first watch, a feed also asks for the keys. If one call
- * returns them all, they are the copy, and that linearizable read is its first confirmation.
+ * Opening, loading and confirming take three round trips. So while its first watch opens, a feed
+ * also lists the keys. If one call returns them all, they are the copy, and that linearizable read
+ * counts as the first confirmation.
  *
  * The age of a confirmation includes the time for which the machine was suspended
- * (`elapsed_time.ts`). A jump of the wall clock also ends the pause.
+ * (`elapsed_time.ts`). A jump of the wall clock may mean that the machine has just woken up, so the
+ * feed then asks for a confirmation at once.
  *
  * Linearizable local reads would need clocks, and would make each writer wait for every holder of a
  * copy, as in Chubby.
@@ -84,7 +86,8 @@ export const CACHE_OPTIONS = {
 } as const satisfies OptionKinds<CacheOptions>;
 
 /**
- * The keys from which a watch begins, or the options of a list that returns them.
+ * The keys from which a watch begins, or the options of a list that returns them. `hiddenUntilMs`
+ * makes that list leave out the keys whose TTL had ended when the watch began.
  *
  * @internal
  */
@@ -126,7 +129,10 @@ export interface Copy {
   handOver?(feed: Feed, heirOf: (key: Key) => Feed): void;
   /** The watch has failed, so changes will be missing. */
   lose(feed: Feed, error: unknown): void;
-  /** Called for each key that this client is about to write. A read made now precedes the write. */
+  /**
+   * Called for each key that this client is about to write. `name` is the key without the prefix,
+   * as a string for maps (`nameOf`). A read that the copy makes now precedes the write.
+   */
   beforeWrite?(name: string): void;
   /**
    * Called when this client begins a write. `names` has the names of the written keys, or is null
@@ -262,7 +268,7 @@ export class Feeds {
     const halves = await this.shards.heirsOfWatch(old.shard, watched);
     signal.throwIfAborted();
     // Loading a large mirror again would leave it stale for a long time.
-    const from = this.copy.handOver === undefined ? null : old.position;
+    const from = this.copy.handOver === undefined ? null : old.resumeToken;
     const heirs = halves.map((shard) => new Feed(shard, this, from));
     for (const heir of heirs) heir.freshUntilMs = old.freshUntilMs;
     this.all = this.all.filter((feed) => feed !== old).concat(heirs);
@@ -303,8 +309,8 @@ export class Feed {
   /** What `freshUntilMs` becomes if the confirmation in flight succeeds. */
   #askedUntilMs = -Infinity;
   /**
-   * True while the first list may count as a confirmation. It may not if it can lack a write of
-   * this client that has returned, or that doesn't wait for this feed.
+   * True while the first list may count as a confirmation. It is false if a write of this client
+   * overlaps the list: the list may lack that write, and the program must read its own writes.
    */
   #mayListConfirm = false;
   /** The callers of `catchUp`. Each waits for a confirmation that was requested after its call. */
@@ -319,15 +325,18 @@ export class Feed {
   /** The changes of the current watch that wait for `Copy.check`. */
   #backlog = new ChangeBacklog(0);
 
-  /** With `from`, a {@linkcode position}, the feed continues there, and doesn't load the copy. */
+  /** With `from`, the {@linkcode resumeToken} of another feed, it doesn't load the copy again. */
   constructor(shard: Shard, feeds: Feeds, from: string | null = null) {
     this.shard = shard;
     this.#feeds = feeds;
     this.#from = from;
   }
 
-  /** The token of the watch after the changes that the copy has; null if the copy isn't loaded. */
-  get position(): string | null {
+  /**
+   * The token at which another watch would deliver the first change that the copy lacks. Null if
+   * the copy isn't loaded, or if the feed has received changes that it hasn't applied yet.
+   */
+  get resumeToken(): string | null {
     const watch = this.#watch;
     if (watch === null || !this.#isLoaded || watch.isWithinRevision) {
       return null;
