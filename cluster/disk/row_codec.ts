@@ -16,7 +16,10 @@ import type {
 import { corruptError } from "./errors.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 
-/** The column `position` of a lease that is bound to no shard key. */
+/**
+ * The column `position` of a lease has the hash of the shard key to which the lease is bound, or
+ * else this value.
+ */
 const UNBOUND = -1;
 
 /** The columns of table `lease`. */
@@ -31,7 +34,7 @@ export type LeaseColumns = [
 /**
  * The tables whose rows consist of a kind, a name and data, each with the type of its rows. One
  * table could hold them all, but with separate tables, a damaged page of queues doesn't cost the
- * users or the catalogue.
+ * users or the catalogue. These "records" are unrelated to the JSON records of programs.
  */
 interface Records {
   user: UserRow;
@@ -59,7 +62,7 @@ export type RecordColumns = [
   data: Uint8Array,
 ];
 
-/** The columns of table `session`. */
+/** The columns of table `session`. `place` orders the sessions by their last activity. */
 export type SessionColumns = [
   place: number,
   client: Uint8Array,
@@ -67,7 +70,7 @@ export type SessionColumns = [
   data: Uint8Array,
 ];
 
-/** The columns of table `timeline`. */
+/** The columns of table `timeline`, which has the time of each log entry (`timeline_block.ts`). */
 export type TimelineColumns = [
   crc: number,
   data: Uint8Array,
