@@ -52,12 +52,13 @@ const READERS = new Map<string | undefined, (content: unknown) => Unwrapped>([
 
 const INTEGER = /^-?\d+$/;
 const DECIMAL = /^([+-]?)(?=\.?\d)(\d*)(?:\.(\d*))?(?:e([+-]?\d+))?$/i;
-/** The date and the time are at fixed places. The groups have the fraction and the offset. */
+/** The date, the time and the start of the fraction are at fixed places. */
 const TIMESTAMP =
-  /^\d{4}-\d\d-\d\dT(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.(\d+))?(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)$/;
+  /^\d{4}-\d\d-\d\dT(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.\d+)?(?:Z|[+-](?:[01]\d|2[0-3])(?::?[0-5]\d)?)$/;
+const FRACTION_START = 20;
 const DAYS_IN_MONTH = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-/** The calendar repeats after 400 years. */
-const CYCLE = { years: 400, ms: 146_097 * 86_400_000 } as const;
+/** The days from 1 March of the year 0 to 1 January 1970. */
+const EPOCH_DAYS = 719_468;
 const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
 const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i;
 export const UUID_SUBTYPE = 4;
@@ -150,19 +151,43 @@ function dateOf(content: unknown): Date | undefined {
  * runtimes differ on its formats, and on days such as 30 February.
  */
 function timestampMs(text: string): number {
-  const match = TIMESTAMP.exec(text);
-  if (match === null) return NaN;
+  if (!TIMESTAMP.test(text)) return NaN;
   const year = digitsAt(text, 0, 4), month = digitsAt(text, 5, 2);
   const day = digitsAt(text, 8, 2);
   if (!(day >= 1 && day <= daysIn(year, month))) return NaN;
-  const [, fraction = "", sign, hours = "00", minutes = "00"] = match;
-  const offsetMinutes = 60 * digitsAt(hours, 0, 2) + digitsAt(minutes, 0, 2);
-  const minute = 60 * digitsAt(text, 11, 2) + digitsAt(text, 14, 2) +
-    (sign === "-" ? offsetMinutes : -offsetMinutes);
-  const second = 60 * minute + digitsAt(text, 17, 2);
-  // `Date.UTC` would take the years 0 to 99 for 1900 to 1999.
-  const dayMs = Date.UTC(year + CYCLE.years, month - 1, day) - CYCLE.ms;
-  return dayMs + 1000 * second + digitsAt(fraction.padEnd(3, "0"), 0, 3);
+  const zoneStart = text.endsWith("Z")
+    ? text.length - 1
+    : text.search(/[+-][\d:]+$/);
+  const hour = 24 * (daysBefore(year, month) + day - 1) + digitsAt(text, 11, 2);
+  const minute = 60 * hour + digitsAt(text, 14, 2) -
+    offsetMinutesAt(text, zoneStart);
+  let ms = 0;
+  for (let at = FRACTION_START; at < FRACTION_START + 3; at++) {
+    ms = 10 * ms + (at < zoneStart ? digitsAt(text, at, 1) : 0);
+  }
+  return 1000 * (60 * minute + digitsAt(text, 17, 2)) + ms;
+}
+
+/** The offset with which a timestamp ends: `Z`, `+01`, `+0130` or `+01:30`. */
+function offsetMinutesAt(text: string, start: number): number {
+  if (text[start] === "Z") return 0;
+  const hasMinutes = text.length > start + 3;
+  const minutes = 60 * digitsAt(text, start + 1, 2) +
+    (hasMinutes ? digitsAt(text, text.length - 2, 2) : 0);
+  return text[start] === "-" ? -minutes : minutes;
+}
+
+/**
+ * The days from 1970 to the start of a month. `Date.UTC` is slower, and takes the years 0 to 99 for
+ * 1900 to 1999. Here, a year begins in March, so that a leap day is the year's last day.
+ */
+function daysBefore(year: number, month: number): number {
+  const years = month < 3 ? year - 1 : year, months = (month + 9) % 12;
+  const leapDays = Math.floor(years / 4) - Math.floor(years / 100) +
+    Math.floor(years / 400);
+  // From March on, each five months have 153 days.
+  return 365 * years + leapDays + Math.floor((153 * months + 2) / 5) -
+    EPOCH_DAYS;
 }
 
 /** NaN if there is no such month. */
