@@ -22,7 +22,8 @@
 
 import { isBytes, isDate } from "../../base/realms.ts";
 import { toBase64 } from "../../base/encoding/base64.ts";
-import { type Container, isContainer, parseExactly } from "./json_text.ts";
+import { type Container, parseExactly } from "./json_text.ts";
+import { replaceContainers } from "./json_walk.ts";
 import { hasWrapperShape, unwrap } from "./json_wrappers.ts";
 
 /** The names of fields and the positions in arrays that lead to a part of a value. */
@@ -68,7 +69,7 @@ export function encodeExtendedJson(value: unknown, path: Path = []): string {
 export function decodeExtendedJson(text: string): unknown {
   const value = parseExactly(text);
   const mayHaveWrappers = text.includes("$") || text.includes("\\u0024");
-  return mayHaveWrappers ? unwrapAll(value) : value;
+  return mayHaveWrappers ? replaceContainers(value, unwrapPart) : value;
 }
 
 /**
@@ -247,20 +248,9 @@ function hasSymbolField(object: object): boolean {
   return false;
 }
 
-/** Replaces the wrappers in parsed JSON, in place and at any depth. */
-function unwrapAll(json: unknown): unknown {
-  const root = { json };
-  const pending: Container[] = [root];
-  for (const parent of pending) {
-    // Listing the positions of an array as names is slow.
-    if (Array.isArray(parent) && !parent.some(isContainer)) continue;
-    for (const name in parent) {
-      const part = parent[name];
-      if (!isContainer(part) || !Object.hasOwn(parent, name)) continue;
-      // `JSON.parse` makes even `__proto__` an own field, so no assignment changes a prototype.
-      if (hasWrapperShape(part)) parent[name] = unwrap(part) ?? part;
-      else pending.push(part);
-    }
-  }
-  return root.json;
+/** Unwraps a wrapper, and adds any other part of parsed JSON to the `pending` containers. */
+function unwrapPart(part: Container, pending: Container[]): unknown {
+  if (hasWrapperShape(part)) return unwrap(part) ?? part;
+  pending.push(part);
+  return part;
 }

@@ -108,14 +108,40 @@ Deno.test("extended JSON: a timestamp has the time that Date gives it, on every 
   const date = fc.tuple(year, digits(13), day).map((parts) => parts.join("-"));
   const time = fc.tuple(digits(23), digits(59), digits(59))
     .map((parts) => parts.join(":"));
-  const end = fc.constantFrom("Z", ".007Z", ".120+05:30", "-23:59");
-  const agree = fc.property(date, time, end, (date, time, end) => {
-    const $date = `${date}T${time}${end}`;
+  // Each pair has a form that a wrapper may have, and the same in the form that `Date` must read.
+  const fraction = fc.constantFrom(
+    ["", ""],
+    [".5", ".500"],
+    [".12", ".120"],
+    [".007", ".007"],
+    [".999999", ".999"],
+  );
+  const zone = fc.constantFrom(
+    ["Z", "Z"],
+    ["+05:30", "+05:30"],
+    ["-23:59", "-23:59"],
+    ["-0845", "-08:45"],
+    ["+11", "+11:00"],
+  );
+  const parts = fc.record({ date, time, fraction, zone });
+  const agree = fc.property(parts, ({ date, time, fraction, zone }) => {
+    const $date = `${date}T${time}${fraction[0]}${zone[0]}`;
+    const standard = `${date}T${time}${fraction[1]}${zone[1]}`;
     const exists = new Date(date).toJSON()?.startsWith(date);
     assertEquals(
       decodeExtendedJson(JSON.stringify({ $date })),
-      exists ? new Date($date) : { $date },
+      exists ? new Date(standard) : { $date },
     );
   });
   await fc.assert(agree, { numRuns: 5000 });
+});
+
+Deno.test("extended JSON: a wrapper is read at any depth, in objects and in arrays", () => {
+  const depth = 50_000;
+  const text = `${'[0,{"a":'.repeat(depth)}{"$date":7}${"}]".repeat(depth)}`;
+  let part = decodeExtendedJson(text);
+  for (let level = 0; level < depth; level++) {
+    part = (part as [0, { a: unknown }])[1].a;
+  }
+  assertEquals(part, new Date(7));
 });
