@@ -155,10 +155,12 @@ export class HttpCall implements StreamOwner, CallHandle {
     this.#send(textResponse(408, text));
   }
 
-  onSent(): void {
-    if (this.#resume === null || !this.#hasRoom) return;
+  onSent(): boolean {
+    if (this.#resume === null) return false;
+    if (!this.#hasRoom) return true;
     this.#resume();
     this.#resume = null;
+    return false;
   }
 
   fail(error: DkvError): void {
@@ -230,6 +232,7 @@ export class HttpCall implements StreamOwner, CallHandle {
       this.#options.sender.sendBody(this.#options.stream, data);
       missingBytes -= data.length;
       if (this.#hasRoom) continue;
+      this.#options.sender.waitForRoom(this);
       await new Promise<void>((resolve) => this.#resume = resolve);
     }
     if (this.#isDone) return;

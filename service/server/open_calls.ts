@@ -28,6 +28,11 @@ export class OpenCalls {
   readonly #calls = new Set<StreamOwner>();
   /** The long-lived calls. The value is true if the call has a slot. */
   readonly #longLived = new Map<StreamOwner, boolean>();
+  /**
+   * The calls that wait for room for their responses. If each write to the socket visited all
+   * calls, a client's idle watches would slow down every other call on its connection.
+   */
+  readonly #waiting = new Set<StreamOwner>();
   readonly #slots: Budget;
   readonly #requestBytes: Budget;
   readonly #nodeRequestBytes: Budget;
@@ -71,9 +76,22 @@ export class OpenCalls {
     this.#count(call);
   }
 
+  /** See `Sender.waitForRoom`. */
+  waitForRoom(call: StreamOwner): void {
+    if (this.#calls.has(call)) this.#waiting.add(call);
+  }
+
+  /** Call after a write to the socket. Lets the calls go on that have room again. */
+  onSent(): void {
+    for (const call of this.#waiting) {
+      if (!call.onSent()) this.#waiting.delete(call);
+    }
+  }
+
   /** Removes a call that is over, and releases its slot and its memory. */
   delete(call: StreamOwner): void {
     this.#calls.delete(call);
+    this.#waiting.delete(call);
     if (this.#longLived.get(call)) this.#slots.release(1);
     this.#longLived.delete(call);
     this.#count(call);
