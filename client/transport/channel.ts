@@ -199,6 +199,11 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
   transferMs = -Infinity;
   /** The calls that have not ended, oldest first. */
   protected readonly calls: Set<Call> = new Set();
+  /**
+   * The calls that have {@linkcode CallLimits.onProgress}, oldest first. If each response visited
+   * all calls, idle watches would slow down every other call.
+   */
+  readonly prolongableCalls: Set<ClientCall> = new Set();
 
   constructor(address: string) {
     this.address = address;
@@ -227,7 +232,7 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
     const nowMs = performance.now();
     if (isPartial) this.transferMs = nowMs;
     let isBehind = isPartial;
-    for (const other of this.calls) {
+    for (const other of this.prolongableCalls) {
       isBehind ||= other === call;
       if (isBehind) other.prolong(nowMs);
     }
@@ -305,6 +310,7 @@ export abstract class ClientCall {
     this.hasHeartbeats = needsHeartbeats(timeoutMs);
     const { address } = channel;
     this.#onProgress = onProgress;
+    if (onProgress) channel.prolongableCalls.add(this);
     const onTimeout = () => {
       const leftMs = this.#endMs - performance.now();
       if (leftMs > 0) timer = after(leftMs, onTimeout);
@@ -315,6 +321,7 @@ export abstract class ClientCall {
     signal?.addEventListener("abort", abort);
     this.#unlimit = () => {
       clearTimeout(timer);
+      channel.prolongableCalls.delete(this);
       signal?.removeEventListener("abort", abort);
     };
   }

@@ -338,6 +338,33 @@ test("a call fails when its own heartbeats stop, whatever else arrives", async (
   assertEquals(events.slice(2), ["alive: UNREACHABLE", "paused: UNREACHABLE"]);
 });
 
+test("a response prolongs the calls behind it, and visits no idle watch", async () => {
+  const streams: Stream[] = [];
+  await using server = await FakeServer.start({
+    respond: (stream) => streams.push(stream),
+  });
+  const visited: string[] = [];
+  const open = (name: string, onProgress?: () => number) => {
+    const handlers = { onMessage() {}, onEnd() {} };
+    const call = server.endpoint.open(Watch, handlers, { onProgress });
+    call.prolong = () => visited.push(name);
+    call.end();
+    return call;
+  };
+  const never = () => Infinity;
+  open("ahead", never);
+  open("answered", never);
+  open("watch");
+  open("cancelled", never).cancel();
+  open("behind", never);
+  await eventually("the calls arrive", () => streams.length === 5);
+  const [connection] = server.connections as [Connection];
+  succeed(streams[1]!, connection, [0, 0, 0, 0, 1, 0]);
+  connection.flush();
+  await eventually("the response arrives", () => visited.length > 0);
+  assertEquals(visited, ["answered", "behind"]);
+});
+
 test("after an aborted call, the client stays with its node", async () => {
   // The fields 4, `leader`, and 50, `cluster_id`, with one letter each.
   const status = [0x22, 1, 0x61, 0x92, 0x03, 1, 0x61];
