@@ -1,5 +1,5 @@
 /**
- * What `dkv export` and `dkv import` share.
+ * The longer timeout and the closing summary that `dkv export` and `dkv import` share.
  *
  * @module
  */

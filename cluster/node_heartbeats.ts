@@ -1,8 +1,9 @@
 /**
- * Notices a frozen node on behalf of all quiescent groups, which send no heartbeats of their own.
- * The node of their leaders sends one heartbeat to each node of their followers, however many
- * groups there are, and only while it sends that node nothing else. If a node is silent for longer
- * than the shortest election timeout, the followers of its groups campaign.
+ * Notices a frozen node on behalf of all _quiescent_ groups, which are idle and send no heartbeats
+ * of their own (`group/quiescence.ts`). The node of their leaders sends one heartbeat to each node
+ * of their followers, however many groups there are, and only while it sends that node nothing
+ * else. If a node is silent for longer than the shortest election timeout, the followers of its
+ * groups campaign.
  *
  * @module
  */

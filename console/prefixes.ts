@@ -1,5 +1,6 @@
 /**
- * The prefixes for which the pages can't offer all that they offer for a folder of records.
+ * Recognizes the prefixes for which the pages offer less than for a folder of records. The values
+ * of Deno KV have no fields, and a prefix that lacks a separator is unsafe to delete or revert.
  *
  * @module
  */

@@ -13,8 +13,8 @@
  * leader stay, and may have to wait for the link.
  *
  * While a group moves, both ends of the move pass new calls on to the replicas that stay. Such a
- * call carries the epoch in which the receiving replica was placed. A node whose catalogue is older
- * refuses the call, and the client retries.
+ * call carries the _epoch_, or version of the catalogue, in which the receiving replica was placed.
+ * A node whose catalogue is older refuses the call, and the client retries.
  *
  * If no node is left to pass a call to, the call waits until the replica has opened, or the node
  * has connected to another replica, for at most `requestTimeoutMs`. Only etcd's calls that require

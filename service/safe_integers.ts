@@ -1,6 +1,7 @@
 /**
- * Fits a request to a cluster that may still have nodes of dkv 0.5.0, which would stop at a field
- * of the log that they don't know.
+ * Removes `needsSafeInteger`, which makes an increment fail beyond JavaScript's safe integers, from
+ * the requests for a cluster that may still have nodes of dkv 0.5.0. These nodes would stop at a
+ * field of the log that they don't know.
  *
  * @module
  */

@@ -1,7 +1,8 @@
 /**
- * Reads the parts of a store that stay in memory: the leases, the heads of messages, and the
- * memtables of the key index. With a million leases or messages, that takes seconds. So a node does
- * it in steps before it creates the store, and serves its other databases in between.
+ * Reads the parts of a store that stay in memory: the leases, the heads of messages
+ * (`queues/head.ts`), and the memtables of the key index (`key_index/key_index.ts`). With a million
+ * leases or messages, that takes seconds. So a node does it in steps before it creates the store,
+ * and serves its other databases in between.
  *
  * @module
  */

@@ -8,7 +8,9 @@
  *
  * A step ends after 10 ms of reads, however little it has done. Generators learn that from their
  * meter (`work.ts`); only code that can't yield, such as the visit of a page, asks the timer
- * itself. Counts and searches add an estimate, because their prices can't depend on the layers.
+ * itself. Counts and searches in the key index add an estimate of their time, which depends on this
+ * replica's layers (`store/lsm/layer.ts`). Their units of work can't, because all replicas must
+ * count the same work.
  *
  * A command only pauses, and then goes on to the same key as on every other replica. A page of the
  * store may end early, but lists and ranges go on to their limit. A watcher may get a revision in

@@ -1,8 +1,8 @@
 /**
  * The commands that show the state of the nodes, move the leadership, and finish an upgrade.
  *
- * For the verification of the files, the table says when the oldest of the nodes' last passes
- * began.
+ * Each node verifies its files in regular passes (`cluster/verification/verification.ts`), and the
+ * table says when the oldest of the nodes' last passes began.
  *
  * @module
  */

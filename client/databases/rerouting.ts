@@ -1,6 +1,7 @@
 /**
  * Moves the operations of a shard that has split to the shards that own their keys now, and keeps
- * the order of the calls.
+ * the order of the calls. A _name_ here is the full name of a shard, which says how many shards the
+ * client knows, and so changes with a split (`proto/formats/shard_layout.ts`).
  *
  * ```text
  *   WRONG_SHARD ─▶ learn the ─▶ wait until the old names have ─▶ in one step: use the new names,
@@ -20,8 +21,9 @@
  * - A refused call counts as settled. Otherwise, a refused read would block the write behind it,
  *   and the old name would never have answered all that was sent.
  * - The routing changes in one step, so that no call goes by half of a layout with two new splits.
- * - A shard's name also has the number of shards at creation, which a lazy client may assume
- *   wrongly. An export states the number of shards in every name, too, and so misses no new shard.
+ * - A shard's name also has the number of shards at creation, which a client with the option `lazy`
+ *   may assume wrongly. An export states the number of shards in every name, too, and so misses no
+ *   new shard.
  * - Renewals of leases follow the owner, or a listener would lose its jobs.
  * - A write waits for the feed that has its key when the write returns, so a cache that is still
  *   fresh by the parent doesn't miss an own write to the child.

@@ -16,8 +16,9 @@
  * of the nodes, and repeats the call: `rerouting.ts` does that for the operations of pipelines,
  * and `Shards.#follow` for all single calls. A stream goes on in its `Shards.successors`.
  *
- * A lazy client must be told the number of shards, because `prefix`, `watch` and the order of calls
- * need the shard of a key at once.
+ * A client with the option `lazy` doesn't wait for a node when it connects. It must be told the
+ * number of shards, because `prefix`, `watch` and the order of calls need the shard of a key at
+ * once.
  *
  * @module
  */

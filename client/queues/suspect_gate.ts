@@ -1,7 +1,8 @@
 /**
- * Isolates suspects in a listener for all tenants. A shard keeps only its own messages away from a
- * suspect. So the listener starts no message of another shard until the store knows how the suspect
- * has ended. Otherwise, their crashes would make a harmless suspect a dead letter.
+ * Isolates _suspects_, the messages that may crash the program (`isolation.ts`), in a listener for
+ * all tenants. A shard keeps only its own messages away from a suspect. So the listener starts no
+ * message of another shard until the store knows how the suspect has ended. Otherwise, their
+ * crashes would make a harmless suspect a dead letter.
  *
  * @module
  */

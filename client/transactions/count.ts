@@ -1,7 +1,7 @@
 /**
- * Counts keys for a transaction's run. The store counts at the revision of the run, and the client
- * corrects that number by the run's own writes. The commit checks only the numbers that the store
- * has returned, so an edit of a value is never a conflict.
+ * Counts keys for one run of a transaction's function (`run.ts`). The store counts at the revision
+ * of the run, and the client corrects that number by the run's own writes. The commit checks only
+ * the numbers that the store has returned, so an edit of a value is never a conflict.
  *
  * The store derives that number from the current number and the changes since, so a count doesn't
  * get slower as its collection grows. A count looks up the keys that the run has written without

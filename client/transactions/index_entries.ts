@@ -1,7 +1,7 @@
 /**
- * The entries that the writes of a transaction's run will add to one index, and remove from it. The
- * store hasn't seen these writes yet, so the client computes the entries, by the rules of the
- * store.
+ * The entries that the writes of a transaction's run (`run.ts`) will add to one index, and remove
+ * from it. The store hasn't seen these writes yet, so the client computes the entries, by the rules
+ * of the store.
  *
  * @module
  */

@@ -1,7 +1,7 @@
 /**
- * Finds the keys that a transaction's run has written, by a range of keys or of an index. A
- * function may list or query before each of 10,000 writes. If each of these reads looked at all
- * earlier writes, the run would take minutes.
+ * Finds the keys that one run of a transaction's function (`run.ts`) has written, by a range of
+ * keys or of an index. The function may list or query before each of 10,000 writes. If each of
+ * these reads looked at all earlier writes, the run would take minutes.
  *
  * @module
  */
@@ -11,7 +11,8 @@ import type { Span } from "../calls/span.ts";
 const LOOKUPS_AT_ONCE = 100;
 
 /**
- * The written keys of a run, as items that are sorted by their positions in one order.
+ * The written keys of a run, as items that are sorted by `position`: the name of a key, or the
+ * position of an index entry.
  *
  * @internal
  */

@@ -1,6 +1,7 @@
 /**
  * Decides which calls of a line (`line.ts`) are refused, unsent, when more calls arrive than the
- * store can serve. Only calls with a fixed timeout are refused.
+ * store can serve. Only calls with a fixed timeout, which is their own `timeoutMs` (`timeout.ts`),
+ * are refused.
  *
  * A waiting call is refused if it has less than two round trips left. Such a call proves that the
  * line is too long for its timeout, so the line is then kept short until the refusals end. In a

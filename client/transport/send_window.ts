@@ -4,8 +4,8 @@
  * The client can refuse a call only until it has sent it (`load_shedder.ts`). But with large
  * values, a slow link or a short timeout, the calls that may be in flight together take longer than
  * their timeout. Under overload, they would all time out, the writes with an unknown outcome. So a
- * call with a fixed timeout stays in the client while the calls in flight need more than a quarter
- * of that timeout, at the rate at which the store answers.
+ * call with a fixed timeout (`timeout.ts`) stays in the client while the calls in flight need more
+ * than a quarter of that timeout, at the rate at which the store answers.
  *
  * @module
  */

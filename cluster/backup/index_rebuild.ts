@@ -1,11 +1,12 @@
 /**
- * Builds the key index of a damaged replica anew, from its rows, so that a backup of stopped nodes
- * can replay the log and save the keys.
+ * Builds the key index (`store/key_index/key_index.ts`) of a damaged replica anew, from its rows,
+ * so that a backup of stopped nodes can replay the log and save the keys.
  *
  * The entries of secondary indexes are derived from their records. Apart from these entries, the
  * rows have everything but the renewals of TTLs. A renewal comes from the old index if its page
  * is intact, and otherwise from the timeline, which reaches back as far as the history. The old
- * manifest has a sum of all keys with their deadlines, which can prove that nothing is missing.
+ * index's manifest (`store/lsm/page_file.ts`) has a sum of all keys with their deadlines, which can
+ * prove that nothing is missing.
  *
  * @module
  */

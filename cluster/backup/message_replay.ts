@@ -4,7 +4,8 @@
  * whether the scan has already seen the change.
  *
  * The bodies of the messages may not fit into memory. So a first pass over the changes keeps only
- * heads and notes, and the bodies are streamed afterwards: from the scan, and from a second pass.
+ * the other parts, heads and notes (`store/queues/message_index.ts`), and the bodies are streamed
+ * afterwards: from the scan, and from a second pass.
  *
  * @module
  */

@@ -2,7 +2,8 @@
  * Keeps `dkv restore --as` from breaking an index. That restore renames the keys of Deno KV, which
  * contain the name of their database. Deno KV's own values are never indexed. But a JSON object
  * that a program has put among its keys may be. Under its new name, it may come into an index that
- * has never checked it, or leave a flaw behind, because the derivation of entries checks nothing.
+ * has never checked it, or leave a flaw (`store/indexes/flaws.ts`) behind, because a restore
+ * derives the entries without any check (`store/indexes/derivation.ts`).
  *
  * @module
  */

@@ -5,9 +5,9 @@
  * timeline are only appended to, so their ends at one moment define a consistent state. Leases are
  * a copy-on-write view. The messages of queues and the renewals of TTLs change in place. So a full
  * section scans them before that moment, and adds their changes during the scan, from the message
- * log and the timeline. The section needs no copy of the file and no open transaction. Its caller
- * only has to keep compacted rows and these two logs from being removed until it is done
- * (`RowRemoval.pin`).
+ * log (`cluster/disk/message_log.ts`) and the timeline. The section needs no copy of the file and
+ * no open transaction. Its caller only has to keep compacted rows and these two logs from being
+ * removed until it is done (`RowRemoval.pin`).
  *
  * Blocks of versions are sent as they are stored, which takes no work per key. In return, a backup
  * includes old versions, and its format includes the format of the blocks.

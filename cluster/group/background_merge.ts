@@ -1,7 +1,8 @@
 /**
- * Merges a replica's key index while its disk can take that. A merge frees about as many pages as
- * it writes, but the written pages take memory until their commit, and space in the write-ahead log
- * until their checkpoint. Writes don't depend on this module: they make the merges that they need.
+ * Merges the layers of a replica's key index (`store/lsm/tree.ts`) while its disk can take that. A
+ * merge frees about as many pages as it writes, but the written pages take memory until their
+ * commit, and space in the write-ahead log until their checkpoint. Writes don't depend on this
+ * module: they make the merges that they need.
  *
  * @module
  */

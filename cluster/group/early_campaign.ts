@@ -1,7 +1,8 @@
 /**
  * Lets two kinds of replica campaign without waiting for the election timeout: the only voter of a
- * group, and one founder of a new group. Otherwise, every new database or shard, and every start of
- * a single node, would be without a leader for up to two election timeouts.
+ * group, and one of the first members, or _founders_, of a new group. Otherwise, every new database
+ * or shard, and every start of a single node, would be without a leader for up to two election
+ * timeouts.
  *
  * Only the timing changes. The campaign is an ordinary pre-vote, which deposes no leader. If that
  * founder is down, the other founders campaign after their timeouts.

@@ -7,6 +7,8 @@
  * | log time    | the leader's ticks (`log_clock.ts`)      | leases, the age of the history      |
  * | time of day | a majority's clocks (`wall_clock.ts`)    | keys with a TTL, queues, schedules  |
  *
+ * The time of day is also called wall time. A _step_ here is a jump of that time (`store/eras.ts`).
+ *
  * @module
  */
 
@@ -68,7 +70,10 @@ export class GroupClock {
     this.#options = options;
   }
 
-  /** The number of ticks that Ready cycles have handled. A quiescent group counts no ticks. */
+  /**
+   * The number of ticks that Ready cycles have handled. An idle group counts no ticks
+   * (`quiescence.ts`).
+   */
   get ticks(): number {
     return this.#ticks;
   }

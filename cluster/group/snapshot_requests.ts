@@ -1,5 +1,7 @@
 /**
- * What a group does for the snapshots that its replica sends; see `../snapshots/outgoing.ts`.
+ * A group's part in sending a snapshot (`../snapshots/outgoing.ts`): it waits for a commit of the
+ * rows, keeps the log that follows the snapshot, and tells the Raft core how the transfer has
+ * ended.
  *
  * @module
  */

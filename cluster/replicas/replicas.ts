@@ -14,13 +14,16 @@
  * majority has removed it from its group. Its file is kept until then, because it may be the last
  * copy of some writes.
  *
- * Leaving and joining need nothing but the steps of a move. In return, a group without a majority
- * of intact replicas doesn't repair itself, and its file can be restored only until the journal
- * needs the space of its log.
+ * The repair needs nothing but the steps that move a replica to another node (`moves.ts`). In
+ * return, a group without a majority of intact replicas doesn't repair itself, and its file can be
+ * restored only until the journal needs the space of its log.
  *
  * Damage of the journal or of `default.db` stops the node instead, which must then join as a new
  * member, and copy its intact replicas again, too. The replica of `default` is the node's
  * membership itself, and has the users and the catalogue that the other replicas depend on.
+ *
+ * An idle group is _quiescent_: it sends no heartbeats (`../group/quiescence.ts`). Its replica may
+ * then become _dormant_, and gets no ticks until it is _awake_ again (`dormancy.ts`).
  *
  * @module
  */
@@ -281,7 +284,10 @@ export class Replicas {
       .map(({ group }) => group.id);
   }
 
-  /** Tells the replicas that reach no leader whether the sender of a report could serve instead. */
+  /**
+   * Tells the replicas that reach no leader whether the sender of a report could serve their
+   * requests instead, as a _detour_ (`../group/detours.ts`).
+   */
   findDetours({ from, epoch, cutOff, notVoting }: LoadReport): void {
     const unable = new Set([...cutOff, ...notVoting]);
     for (const id of this.cutOffIds) {

@@ -1,7 +1,8 @@
 /**
  * etcd's `Defragment` for one replica: deletes the compacted versions from its rows and its key
- * index, and returns the free pages to the file system. The node goes on serving meanwhile. As for
- * other commits, the thread blocks for syncs only on a tight disk.
+ * index (`store/key_index/key_index.ts`), and returns the free pages to the file system. The node
+ * goes on serving meanwhile. As for other commits, the thread blocks for syncs only on a tight
+ * disk.
  *
  * @module
  */

@@ -2,7 +2,8 @@
  * Returns the unused space of the replicas' files to the file system. SQLite keeps the pages of
  * removed rows, and its write-ahead log keeps the largest size that it ever had. So without this
  * module, the space that a split, a delete or a drained queue frees in one file would be lost to
- * all other files. It removes no rows, and doesn't wake a quiescent group.
+ * all other files. It removes no rows, and doesn't wake an idle group
+ * (`cluster/group/quiescence.ts`).
  *
  * @module
  */

@@ -2,7 +2,8 @@
  * Keeps a node within its memory. Keys and values are on disk, and their caches have a budget
  * (`store/lsm/memory.ts`). Two limits cover the rest:
  *
- * - If the heads of messages have taken their share, the node refuses new messages.
+ * - If the part of queues' messages that stays in memory (`store/queues/head.ts`) has taken its
+ *   share, the node refuses new messages.
  * - If the whole process is nearly too large, the node first shrinks these caches, and collects
  *   garbage. If that isn't enough, it refuses all writes that add data.
  *

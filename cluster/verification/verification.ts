@@ -1,7 +1,8 @@
 /**
  * Verifies all files of a node regularly, so that damage in data that nobody reads is found while
  * other copies exist. A pass reads the file of each replica, then checks each key index
- * (`key_checks.ts`), and then reads the journal. Dormant replicas stay dormant.
+ * (`key_checks.ts`), and then reads the journal. It wakes no dormant replica
+ * (`../replicas/dormancy.ts`).
  *
  * A start verifies the same files, and counts as the first pass. So the node needn't remember its
  * passes, however often it restarts.

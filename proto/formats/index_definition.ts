@@ -1,5 +1,6 @@
 /**
- * What tells indexes with the same prefix and name apart.
+ * Compares the definitions of indexes. Two indexes with the same prefix and name may differ in
+ * their _variant_: their fields, conditions and options.
  *
  * @module
  */

@@ -1,5 +1,6 @@
 /**
- * Finds the context for the database that a call goes to.
+ * Finds the services of the database that a call goes to, as the context of its handler
+ * (`contexts.ts`).
  *
  * @module
  */

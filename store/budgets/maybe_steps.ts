@@ -1,5 +1,6 @@
 /**
- * Work that needs steps only if it is large.
+ * Lets a function return its result at once if its work is small, and otherwise a generator that
+ * computes the result in steps.
  *
  * @module
  */

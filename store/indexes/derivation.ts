@@ -1,10 +1,12 @@
 /**
  * Derives the entries and doubts of all indexes from their records, in a store that has none: after
- * a restore has loaded a backup, or after a damaged key index was rebuilt from the rows.
+ * a restore has loaded a backup, or in a _rescue_, which rebuilds a damaged key index from the rows
+ * (`cluster/backup/index_rebuild.ts`).
  *
  * Unlike a build, a derivation parses each record once for all its indexes, and checks nothing,
- * because the definitions and flaws among the rows already say what the checks have found. It reads
- * the records in the order of their rows. In the order of their keys, each would read a block.
+ * because the definitions and flaws (`flaws.ts`) among the rows already say what the checks have
+ * found. It reads the records in the order of their rows. In the order of their keys, each would
+ * read a block.
  *
  * An entry has no row, and no backup has it: its row would take much of the file, and no query or
  * watch needs it. A restore to a moment and a rescue would need the derivation anyway. One rule

@@ -8,7 +8,7 @@
  * | `write_check.ts`  | refuses a command that would break a unique index   |
  * | `upkeep.ts`       | changes the entries of a record with the record     |
  * | `lifecycle.ts`    | creates and drops indexes, and builds them in steps |
- * | `derivation.ts`   | derives all entries anew, for a restore or a rescue |
+ * | `derivation.ts`   | derives all entries anew: after a restore or damage |
  * | `inheritance.ts`  | gives each tenant the index of a declaration        |
  * | `flaws.ts`        | keeps a failed build within the tenant at fault     |
  * | `growth.ts`       | predicts the entries of a request, for the quotas   |

@@ -15,7 +15,7 @@
  *
  * Writes keep an index up to date from the first step on. But until the build has reached a record,
  * a write can take that record's unique value, and the build then fails. A write prevents that by
- * naming the index in `requiredIndexes`, as the puts of views do.
+ * naming the index in `requiredIndexes`, as the puts of collections do.
  *
  * @module
  */

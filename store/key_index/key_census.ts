@@ -1,7 +1,7 @@
 /**
- * Counts the keys of an index as users think of them: without the bookkeeping keys of queues, locks
- * and secondary indexes, and without the foreign keys that a split has given to another shard. A
- * status would otherwise show them as data.
+ * Counts the keys of the key index (`key_index.ts`) as users think of them: without the bookkeeping
+ * keys of queues, locks and secondary indexes, and without the foreign keys that a split has given
+ * to another shard. A status would otherwise show them as data.
  *
  * @module
  */

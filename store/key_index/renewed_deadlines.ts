@@ -1,6 +1,7 @@
 /**
  * The deadlines that renewals (`../deadlines/renewals.ts`) have given to versions, by the positions
- * of these versions, among the derived keys (`derived_keys.ts`). Deadlines are encoded as leases.
+ * of these versions, among the derived keys (`derived_keys.ts`). Deadlines are encoded as the ids
+ * of leases (`proto/formats/deadline.ts`).
  *
  * @module
  */

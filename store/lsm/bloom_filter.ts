@@ -1,7 +1,7 @@
 /**
- * Bloom filters, which tell that a segment of a run lacks a key without reading a leaf. All bits of
- * a key are in one cache line (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient Bloom
- * Filters", 2007). About one absent key in 300 passes.
+ * Bloom filters, which tell that a segment of a run (`run.ts`) lacks a key without reading a leaf.
+ * All bits of a key are in one cache line (Putze, Sanders and Singler, "Cache-, Hash- and
+ * Space-Efficient Bloom Filters", 2007). About one absent key in 300 passes.
  *
  * A second filter has those prefixes of the keys by which the owner of a tree often reads ranges:
  * a _prefix Bloom filter_, as in RocksDB and Pebble. The bits are part of the file format.

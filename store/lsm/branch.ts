@@ -1,6 +1,6 @@
 /**
- * A branch of a run: a sorted page with one key for each child, the child's _fence_. A child has
- * the keys from its fence to the next fence.
+ * A branch of a run (`run.ts`): a sorted page with one key for each child, the child's _fence_. A
+ * child has the keys from its fence to the next fence.
  *
  * @module
  */

@@ -14,7 +14,7 @@
  * Assertions check the order, the heights and the counts of a segment while it is still in memory,
  * so a defect stops the node before the merge has freed its inputs. They check only what the merge
  * does, and not whether its inputs agree with each other. A fault that is on the disk already would
- * otherwise stop the node after each start, and nothing could repair or rescue the replica.
+ * otherwise stop the node after each start, and nothing could repair the replica or save its data.
  *
  * @module
  */

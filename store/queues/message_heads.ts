@@ -1,7 +1,8 @@
 /**
- * The heads of all messages of a store, in memory: the index of each queue, and the timers that
- * span all queues. A replica builds them from its disk when it starts (`store_loader.ts`).
- * Afterwards only `MessageIndex` changes them, which also writes each change to the disk.
+ * The heads (`head.ts`) of all messages of a store, in memory: the index of each queue, and the
+ * timers that span all queues. A replica builds them from its disk when it starts
+ * (`store_loader.ts`). Afterwards only `MessageIndex` changes them, which also writes each change
+ * to the disk.
  *
  * @module
  */

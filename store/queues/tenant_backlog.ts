@@ -3,6 +3,9 @@
  * (`tenant_lines.ts`) gives one message, and lines up again. So the work grows with the messages
  * that are handed out, and with the tenants whose suspects must wait, but not with all tenants.
  *
+ * A _suspect_ is a message that may be what crashes its listeners, and so waits to run alone
+ * (`hand_out.ts`).
+ *
  * @module
  */
 

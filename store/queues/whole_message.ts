@@ -1,5 +1,6 @@
 /**
- * A message as programs see it: its head, its body and its note together.
+ * A message as programs see it: its head, its body and its note together. `message_index.ts`
+ * explains these three parts.
  *
  * @module
  */
