@@ -75,16 +75,23 @@ async function writeIf(
   if (!(await store.transact(transaction)).succeeded) throw new Error(refusal);
 }
 
+/** {@linkcode newKeyOf} as a word of `dkv txn`. A name that the dialog refuses gets no command. */
+function newKeyWord(name: string, options: { isDenoKv: boolean }): string {
+  try {
+    return txnWord(newKeyOf(name, options));
+  } catch {
+    return UNTYPABLE;
+  }
+}
+
+/** A transaction, because `dkv put` would replace an existing key, which the dialog refuses. */
 function createCommand(answer: Answers, database: string): string {
-  const [key, value] = [answer("Key"), answer("Value")];
-  const ttl = answer(TTL.name) !== "" && `${answer(TTL.name)}s`;
-  if (value !== "-") return commandText("put", [key, value], { ttl, database });
-  // For `dkv put`, a dash means standard input, unless it follows `--`. Options that the user adds
-  // at the end would then count as operands.
-  const word = txnWord(utf8BytesOf(key));
+  const key = newKeyWord(answer("Key"), { isDenoKv: false });
+  const value = txnWord(utf8BytesOf(answer("Value")));
+  const ttl = answer(TTL.name) && ` --ttl ${answer(TTL.name)}s`;
   return commandText("txn", [], {
-    if: `version(${word}) = 0`,
-    then: `put ${word} "-"${ttl ? ` --ttl ${ttl}` : ""}`,
+    if: `missing(${key})`,
+    then: `put ${key} ${value}${ttl}`,
     database,
   });
 }
@@ -154,6 +161,7 @@ export function renameAction(
   database: string,
 ): Action {
   const name = "New name";
+  const isDenoKv = denoKvParts(key).length > 0;
   return {
     title: "Rename this key",
     verb: "Rename",
@@ -161,10 +169,16 @@ export function renameAction(
     about:
       "The key keeps its value, and its TTL or lease. The new name must not be in use.",
     questions: [{ name, value: keyWord(key).replace(UNTYPABLE, "") }],
-    command: (answer) =>
-      commandText("rename", [keyWord(key), answer(name)], { database }),
+    // `dkv rename` would replace a key that has the new name.
+    command(answer) {
+      const [from, to] = [txnWord(key), newKeyWord(answer(name), { isDenoKv })];
+      return commandText("txn", [], {
+        if: [`modRevision(${from}) = ${modRevision}`, `missing(${to})`],
+        then: `rename ${from} ${to}`,
+        database,
+      });
+    },
     async run(answer) {
-      const isDenoKv = denoKvParts(key).length > 0;
       const newKey = newKeyOf(answer(name), { isDenoKv });
       const [from, to] = [fromLatin1(key), fromLatin1(newKey)];
       await writeIf({

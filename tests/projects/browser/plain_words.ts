@@ -217,6 +217,40 @@ export const PLAIN_WORDS: Scenarios = {
     await kv.delete("dash");
   },
 
+  async "plain words: the commands of New key and Rename replace no key"(
+    { kv, tab, dkv },
+  ) {
+    const [from, to, value] = ["it's (new)", "--taken", 'two "ü"\nlines'];
+    const texts = async () =>
+      (await kv.getMany([from, to])).map((entry) => entry?.text());
+    await tab.go("keys");
+    const create = await tab.act("New key", "Create", {
+      Key: from,
+      Value: value,
+    });
+    await kv.put(from, "theirs");
+    await dkv(`${create}`);
+    assertEquals(await texts(), ["theirs", undefined]);
+    await kv.delete(from);
+    await dkv(create);
+    assertEquals(await texts(), [value, undefined]);
+
+    await kv.put(to, "theirs");
+    await tab.go("keys");
+    await tab.go(`keys?key=${encodeURIComponent(from)}`);
+    await tab.see(/two "ü"/, tab.page.locator("pre.value"));
+    await tab.press("Rename this key");
+    await tab.fill("New name", to, tab.dialog);
+    const rename = await tab.dialog.locator(".command code").innerText();
+    await tab.press("Cancel", tab.dialog);
+    await dkv(`${rename}`);
+    assertEquals(await texts(), [value, "theirs"]);
+    await kv.delete(to);
+    await dkv(rename);
+    assertEquals(await texts(), [undefined, value]);
+    await kv.delete(to);
+  },
+
   async "plain words: a prefix that has neighbours, and what a revert deletes"(
     { kv, tab },
   ) {

@@ -447,7 +447,7 @@ const SCENARIOS: Scenarios = {
     assertEquals(await kv.get("motd"), null);
     assertEquals(
       await tab.act("New key", "Create", { Key: "it's", Value: "ü" }),
-      `dkv put 'it'\\''s' 'ü' --database default`,
+      `dkv txn --if 'missing("it'\\''s")' --then 'put "it'\\''s" "ü"' --database default`,
     );
     assertEquals((await kv.get("it's"))?.text(), "ü");
   },
