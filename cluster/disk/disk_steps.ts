@@ -11,7 +11,9 @@
  *
  * The node goes on during each wait. Whatever the work has checked before may be outdated after it.
  *
- * Each of these steps is durable before the next step begins:
+ * A _draft_ is a file that is to become a replica's file (`draft.ts`), and a _standby_ is the copy
+ * from which a split makes its child (`../split/standby.ts`). Each of these steps is durable before
+ * the next step begins:
  *
  * ```text
  *   a new replica       the catalogue, the journal, an empty draft, its name, `groups.json`; start

@@ -1,10 +1,10 @@
 /**
- * Lets a node apply one large log entry at a time. A file is committed only between entries, so all
- * changes of an entry stay in memory until its end. The largest entries of many shards together
- * would not fit.
+ * Lets a node apply one large log entry at a time. A replica's SQLite file is committed only
+ * between entries, so all changes of an entry stay in memory until its end. The largest entries of
+ * many shards together would not fit.
  *
  * Nobody knows the size of an entry beforehand. So an entry gets in line once it has become large,
- * and stays paused until the files before it are committed or closed.
+ * and stays paused until the files of the entries ahead of it are committed or closed.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
- * Copies everything but the key index from a damaged SQLite file into a new file. Deleting the
- * index in place would fail if the damage has hit SQLite's own structure of that table.
+ * Copies everything but the key index (`page_table.ts`) from a damaged SQLite file into a new file.
+ * Deleting the index in place would fail if the damage has hit SQLite's own structure of that
+ * table.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
- * Table `session` of a replica's SQLite file. The rows are in the order of their places, so new and
- * expired sessions change only the pages at its two ends, and the small index of the clients' ids.
+ * Table `session` of a replica's SQLite file. The rows are in the order of the sessions' last
+ * activity (their _places_, see `store/sessions/session_cache.ts`), so new and expired sessions
+ * change only the pages at its two ends, and the small index of the clients' ids.
  *
  * @module
  */
