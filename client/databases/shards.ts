@@ -217,7 +217,7 @@ export class Shards {
   /**
    * Call after an error for which `isSplit` is true. Waits until the client knows the shard's next
    * split, and returns the two halves, or the half that has all keys of `target`. They may have
-   * split again.
+   * split again. They have the shard's history, so a watch can go on there where it has ended.
    *
    * @throws {DkvError} DEADLINE_EXCEEDED
    */
@@ -231,18 +231,6 @@ export class Shards {
     if (hash === null) return this.#successorsOf(shard);
     if (shard.name.base !== this.layout.base) return [this.#newestAt(hash)];
     return this.#successorsOf(shard).filter((half) => this.has(half, hash));
-  }
-
-  /**
-   * Call when a watch has ended with a reason for which `isSplit` is true. Returns the shards in
-   * which it goes on. Only `signal` ends the wait, because a watch outlasts any outage. The
-   * successors have the history of the shard, so each new watch begins where the old one has ended.
-   */
-  heirsOfWatch(
-    shard: Shard,
-    { target, signal }: { target: FullTarget; signal: AbortSignal },
-  ): Promise<Shard[]> {
-    return this.successors(shard, target, { timeoutMs: Infinity, signal });
   }
 
   /** Waits until the client knows the real layout, with at least `count` shards. */

@@ -264,8 +264,8 @@ export class Feeds {
    */
   async replace(old: Feed): Promise<void> {
     const { signal } = this.closing;
-    const watched = { target: this.range, signal };
-    const halves = await this.shards.heirsOfWatch(old.shard, watched);
+    const limits = { timeoutMs: Infinity, signal };
+    const halves = await this.shards.successors(old.shard, this.range, limits);
     signal.throwIfAborted();
     // Loading a large mirror again would leave it stale for a long time.
     const from = this.copy.handOver === undefined ? null : old.resumeToken;
