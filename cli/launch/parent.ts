@@ -1,6 +1,7 @@
 /**
- * Stops a process when its wrapper has gone. A wrapper forwards signals, but can't forward SIGKILL,
- * and an orphaned node would keep its port and its data directory.
+ * Stops a process when its wrapper has gone: the parent that runs it, such as a launcher. A wrapper
+ * forwards signals, but can't forward SIGKILL, and an orphaned node would keep its port and its
+ * data directory.
  *
  * @module
  */
