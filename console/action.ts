@@ -121,7 +121,7 @@ export function actionButton(
 export function commandLine(command: string): VNode {
   if (command.includes(UNTYPABLE)) {
     return note(
-      "There is no dkv command for this, because the key or value can't be typed as text.",
+      "There is no dkv command for this, because the key or value isn't plain text.",
     );
   }
   if (new TextEncoder().encode(command).length > COMMAND_BYTES_MAX) {
