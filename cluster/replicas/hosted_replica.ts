@@ -282,10 +282,9 @@ export class HostedReplica {
     const isCopying = this.incoming.isBusy || this.#outgoing.size > 0;
     if (!isHealthy || isCopying || !group.settle()) return null;
     disk.requestCommit();
-    // Only a tick notices a failed sync, and the end of a checkpoint may begin another sync.
-    const isWriting = rows.file.wal.isSyncing || rows.file.wal.isCopying;
+    // Only a tick notices a failed sync, and any work on SQLite's log may lead to a sync.
     if (
-      disk.isCommitDue || isWriting || disk.full ||
+      disk.isCommitDue || rows.file.wal.isAtWork || disk.full ||
       rows.file.unusedBytes >= RETURNED_BYTES_MIN
     ) return null;
     return {

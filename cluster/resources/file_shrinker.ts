@@ -28,6 +28,8 @@ export const RETURNED_BYTES_MIN = MIB;
  * for each of them, so a larger step would block the node after a delete of gigabytes.
  */
 const STEP_PAGES = 8;
+/** A commit of this size waits for few reads, even if the kernel has dropped SQLite's log. */
+const SMALL_COMMIT_BYTES = MIB / 8;
 
 /** A running replica, as far as the size of its files goes. */
 export interface ShrinkableReplica {
@@ -119,7 +121,8 @@ function* shrink(disk: ReplicaStorage, plan: Plan): Steps<void> {
   if (disk.isCommitWaiting && !disk.tryCommit()) return;
   if (rows.commits.hasWalBacklog || !hasSurplus()) {
     // The log shrinks only between transactions, and further writes would come during a read.
-    if (!disk.tryCommit({ readsAhead: false })) return;
+    const readsAhead = rows.commits.uncommittedBytes > SMALL_COMMIT_BYTES;
+    if (!disk.tryCommit({ readsAhead })) return;
     const outcome = rows.commits.shrinkWal();
     const hasEnded = outcome === "empty" && !hasSurplus();
     if (hasEnded || outcome === "blocked") plan.keptBytes = null;

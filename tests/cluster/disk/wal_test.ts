@@ -8,7 +8,7 @@ import {
 import { Buffer } from "node:buffer";
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../../base/errors.ts";
-import { integrityProblem } from "../../../cluster/disk/schema.ts";
+import { integrityProblem, PAGE_BYTES } from "../../../cluster/disk/schema.ts";
 import { isFull } from "../../../cluster/disk/errors.ts";
 import { DiskReserve } from "../../../cluster/disk/reserve.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
@@ -446,6 +446,38 @@ directoryTest(
     begin();
     file.rows.close();
     assertEquals(checkpointer.state, "absent");
+  },
+);
+
+directoryTest(
+  "WriteAheadLog: the read before a commit covers added, removed and moved rows",
+  (directory) => {
+    const path = `${directory}/file.db`;
+    const rows = new SqliteRows({ path, walBytes: 100 * LIMIT_BYTES });
+    const { commits, file: { wal } } = rows;
+    const remove = (from: number, step: number) => {
+      for (let position = from; position <= 10_000; position += step) {
+        rows.removeVersions([position], () => {});
+      }
+    };
+    const changes = {
+      "a large value": () => addRow(rows, ROW_BYTES),
+      "many rows": () => appendRows(rows, 20_000),
+      "scattered removals": () => remove(1, 100),
+      "all removals": () => {
+        for (let from = 2; from <= 100; from++) remove(from, 100);
+      },
+      "moved pages": () => commits.shrink(256),
+    };
+    for (const [name, change] of Object.entries(changes)) {
+      change();
+      const { expectedPages } = commits, { roomBytes } = wal;
+      commits.commitBlocking();
+      const pages = (roomBytes - wal.roomBytes) / PAGE_BYTES;
+      assertGreater(pages, 1, name);
+      assertLess(pages, expectedPages, name);
+    }
+    rows.close();
   },
 );
 
