@@ -294,7 +294,9 @@ directoryTest(
     );
     checkpointer.end("idle"); // It has missed the later commits.
     assertEquals([checkpointer.begun, rows.file.wal.isBusy], [2, true]);
-    checkpointer.finish();
+    const restarted = file.restart();
+    assert(rows.commits.mustAwaitRestart, "the restart waits for its read");
+    await restarted;
     assert(!rows.commits.mustAwaitRestart);
     await file.synced();
     assertGreater(rows.file.wal.roomBytes, LIMIT_BYTES * 0.9);
