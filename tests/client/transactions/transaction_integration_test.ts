@@ -201,6 +201,7 @@ clientSteps("transactions", {
 
   "contended transactions take few attempts, and have one deadline": async (
     kv,
+    cluster,
   ) => {
     let attempts = 0;
     await times(50, () =>
@@ -210,9 +211,11 @@ clientSteps("transactions", {
       }));
     assertEquals((await kv.get("n"))?.text(), "50");
     assertLess(attempts, 101);
+    // A write of the same client would end the transaction at once, as a slip.
+    await using other = await connect(cluster.addresses, { timeoutMs: 60_000 });
     const busy = kv.transaction(async (tx) => {
       await tx.get("n");
-      await kv.increment("n");
+      await other.increment("n");
       tx.put("never", "");
     }, { timeoutMs: 100 });
     // The outcome is unknown if the deadline passes while a commit is on its way.
