@@ -2,9 +2,9 @@
  * The dialog in which a user confirms a change. It always shows the `dkv` command that does the
  * same.
  *
- * A dialog never ends in silence. Once its work has begun, nothing closes it: Cancel and Escape ask
- * the work to stop, and the dialog then says what was done, what wasn't, and how to undo it. A
- * plain success closes the dialog, and leaves a notice.
+ * The dialog always reports its outcome. While the change runs, Cancel and Escape stop the change,
+ * but don't close the dialog. The dialog then shows how far the change has got, and how to undo the
+ * change. If the change succeeds with nothing to report, the dialog closes and leaves a notice.
  *
  * @module
  */

@@ -25,8 +25,8 @@ export interface CsvForm {
 /** The options of csv-parse for one file. */
 export interface Dialect extends Options {
   /**
-   * A table with one column doesn't show its delimiter, and gets all of them. A row with a second
-   * cell is then refused, instead of being read as one text.
+   * A table with one column doesn't show its delimiter, so this lists all delimiters. The import
+   * then refuses a row with a second cell, instead of reading the row as one text.
    */
   readonly delimiter: string[];
   readonly from_line: number;

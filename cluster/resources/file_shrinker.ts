@@ -120,7 +120,8 @@ function* shrink(disk: ReplicaStorage, plan: Plan): Steps<void> {
   // Moved pages stay in memory until their commit, and the redo log doesn't show their size.
   if (disk.isCommitWaiting && !disk.tryCommit()) return;
   if (rows.commits.hasWalBacklog || !hasSurplus()) {
-    // The log shrinks only between transactions, and further writes would come during a read.
+    // The log can shrink only right after a commit. If every commit waited for its read-ahead, a
+    // busy replica would have new changes by the next tick, and its log would never shrink.
     const readsAhead = rows.commits.uncommittedBytes > SMALL_COMMIT_BYTES;
     if (!disk.tryCommit({ readsAhead })) return;
     const outcome = rows.commits.shrinkWal();
