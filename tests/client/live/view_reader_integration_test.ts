@@ -7,6 +7,7 @@ import { assertEquals, assertGreater } from "@std/assert";
 import { z } from "zod";
 import { delay } from "../../../base/time/timer.ts";
 import { Admin } from "../../../client/admin.ts";
+import { nameOf } from "../../../client/calls/keys.ts";
 import {
   type Client,
   connect,
@@ -15,6 +16,7 @@ import {
 } from "../../../client/client.ts";
 import { Requests } from "../../../client/keys/requests.ts";
 import { ShardWatch } from "../../../client/keys/watch.ts";
+import { SharedSnapshot } from "../../../client/live/snapshots.ts";
 import { Endpoints } from "../../../client/transport/endpoints.ts";
 import { Users } from "../../../client/users.ts";
 import { INDEXES_SCAN } from "../../../proto/generated/kvstore_client.ts";
@@ -289,17 +291,24 @@ clientSteps("live reads", {
     await using second = kv.live(read);
     await Promise.all([first.next(), second.next()]);
     await kv.put("b/1", "new");
+    const [isSent, isAwaited] = times(2, () => Promise.withResolvers<void>());
     let gets = 0;
     using _abort = wrap(Requests.prototype, "get", async (get, args) => {
-      if (gets++ > 0) return await get(...args);
-      // The other view is waiting for this answer by the time that the read fails.
-      await get(...args);
+      if (nameOf(args[0]) !== "b/1" || gets++ > 0) return await get(...args);
+      isSent!.resolve();
+      await isAwaited!.promise;
       leaving.abort();
       throw leaving.signal.reason;
     });
     first.next().catch(() => {});
+    // The rests of the views differ, so the second would otherwise send the read at times.
+    await isSent!.promise;
+    using _join = wrap(SharedSnapshot.prototype, "answer", (answer, args) => {
+      if (args[0] === "get b/1") isAwaited!.resolve();
+      return answer(...args);
+    });
     assertEquals((await second.next()).value, [undefined, "new"]);
-    assertGreater(gets, 1);
+    assertEquals(gets, 2);
   },
 
   async "a long list is shared in parts, in both directions"(kv) {
