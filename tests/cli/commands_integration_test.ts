@@ -2,6 +2,7 @@
 
 import { Buffer } from "node:buffer";
 import { assert, assertEquals, assertMatch } from "@std/assert";
+import { openKv } from "../../client/denokv/kv.ts";
 import {
   clusterTest,
   eventually,
@@ -19,6 +20,7 @@ clusterTest(
     await reads(dkv);
     await bytes(dkv, cluster);
     await changes(dkv);
+    await ttlOfDenoKv(dkv, cluster);
     await transactions(dkv);
     await bench(dkv);
     await databases(dkv);
@@ -78,6 +80,17 @@ async function changes(dkv: CommandLine): Promise<void> {
   const all = await dkv.prints(watch, /^(\d+\tput\t.*\n){3}$/);
   await dkv.prints(`${watch} --prefix ''`, all);
   assertEquals((await dkv.json("del --prefix user/"))[0].deleted, 2);
+}
+
+async function ttlOfDenoKv(dkv: CommandLine, cluster: TestCluster) {
+  using kv = await openKv(cluster.addresses);
+  await kv.set(["code", 1], "4711");
+  const key = `'denokv/default/["code", 1]'`;
+  await dkv.prints(`ttl ${key}`, "does not expire\n");
+  await dkv.prints(`expire ${key} 1ms`, "1 ms left\n");
+  await eventually("the expiry", async () => {
+    return (await kv.get(["code", 1])).value === null;
+  });
 }
 
 async function transactions(dkv: CommandLine): Promise<void> {
