@@ -1,6 +1,9 @@
 /**
  * Helpers for all adapters: access to their keys, and checks of their options.
  *
+ * An _adapter_ implements the storage interface of another library, such as express-session or
+ * keyv, with the keys below one prefix.
+ *
  * @module
  */
 

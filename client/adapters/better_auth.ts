@@ -125,6 +125,7 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
         restore?.();
         restore = saveResponse();
         deletion = undefined;
+        // In a transaction that Better Auth has begun itself, its current adapter is `inside`.
         const attempt: Attempt = new Attempt(
           tx,
           async () => await getCurrentAdapter(outside) === inside,

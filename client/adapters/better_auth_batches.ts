@@ -2,6 +2,10 @@
  * Divides the writes of Better Auth that are too large for one transaction. Foreign keys hold after
  * each batch, because a row is deleted only after the rows that depend on it, or with them.
  *
+ * A _parent_ is a row that other rows refer to by a foreign key. To _release_ these dependent rows
+ * is to delete them or to set their column to null, as the key's `onDelete` says. _Hooks_ are the
+ * program's callbacks that Better Auth runs around each delete.
+ *
  * @module
  */
 
@@ -99,6 +103,7 @@ export class Batches {
     } catch (error) {
       const deletion = deletionOf();
       if (deletion === undefined || !isTooLarge(error)) throw error;
+      // Two rows are enough to see that the filter matches more than one.
       const { table, where, limit = 2 } = deletion;
       const rows = await table.find(where, { limit });
       if (rows.length > 1) throw error;

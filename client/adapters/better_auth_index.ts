@@ -1,6 +1,8 @@
 /**
- * Reads a table's indexes outside of a transaction. The public methods of a collection don't tell
- * how many records they have skipped, or which revision they have read.
+ * Reads the indexes of a table of Better Auth outside of a transaction. A _plan_
+ * (`better_auth_plan.ts`) may have several queries, which share one offset and one revision. The
+ * public methods of a collection don't tell how many records they have skipped, or which revision
+ * they have read, so this module uses the collection's internals.
  *
  * @module
  */

@@ -98,6 +98,7 @@ export function valuesOf(
   return { values, condition };
 }
 
+/** True if `plan` meets all conditions that `other` meets, and is sorted if `other` is. */
 function isAsGood(plan: SearchPlan, other: SearchPlan): boolean {
   return (plan.isSorted || !other.isSorted) &&
     other.met.every((condition) => plan.met.includes(condition));

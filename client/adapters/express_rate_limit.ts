@@ -68,6 +68,7 @@ export class DkvRateLimitStore {
   async decrement(key: string): Promise<void> {
     const keys = await this.#keys();
     key = await storableKey(keys, key);
+    // The guard keeps the count from falling below 0.
     await keys.atomic()
       .guard({ key, value: "0", relation: "notEqual" })
       .increment(key, { by: -1 })

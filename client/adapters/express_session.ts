@@ -75,6 +75,8 @@ export class DkvSessionStore extends Store {
       const value = JSON.stringify(session);
       const ttlMs = this.#ttlOf(session);
       if (ttlMs !== null) return await putFor(keys, { key: id, value, ttlMs });
+      // An existing session keeps its TTL. `ttlMs` applies only to a new key, so that a destroyed
+      // session expires again at once.
       await keys.put(id, value, { keepTtl: true, ttlMs: 1 });
     });
   }
