@@ -2,6 +2,8 @@
  * Reads one level of the tree of keys, for {@linkcode Admin.browse}. It merges the pages of all
  * shards: a folder without a `/`, such as `sess:`, has keys in every shard.
  *
+ * A _node_ of a page is a key or a folder of that tree, not a node of the cluster.
+ *
  * @module
  */
 

@@ -93,6 +93,8 @@ export class ChangePoller {
       if (response?.type === "confirmed") return;
       if (response?.type === "cancelled") {
         const error = errorOf(response.error!);
+        // An outage or a split keeps the cursor. After any other error, such as a compaction, the
+        // next poll begins at the present.
         if (!isOutage(error) && !shards.isSplit(error)) this.#skip(cursor);
         throw error;
       }

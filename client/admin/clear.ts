@@ -33,6 +33,7 @@ export async function clearDatabase(
   requests: Requests,
   { onProgress, ...options }: Omit<DeleteRangeOptions, "returnPrevious">,
 ): Promise<void> {
+  // If this count has changed by the end, the program has written keys since its call.
   const { keyWrites } = requests.shards;
   // This step comes first, so that a user who may not read and write all keys changes nothing.
   const allKeys = { ...options, prefix: "", requiresRead: true };

@@ -103,8 +103,10 @@ export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
   const informed = statuses.filter((status) =>
     status === view || status.notReady === ""
   );
-  // Take the most pessimistic report about the weakest shard. The nodes can disagree, because they
-  // reach different replicas, and their information differs in age.
+  // The weakest shard is the shard or database that can lose the fewest nodes, and `spareReplicas`
+  // is that number, which is negative without a majority. Take the most pessimistic report. The
+  // nodes can disagree, because they reach different replicas, and their information differs in
+  // age.
   const [{ weakestShard, spareReplicas } = view] = informed.filter((status) =>
     status.weakestShard !== ""
   ).sort((a, b) => a.spareReplicas - b.spareReplicas);
@@ -269,6 +271,7 @@ function conditionOf(
   // A stalled node keeps its connections, and even a leader needs a moment to notice that it
   // doesn't respond. So a claim to be connected to a stalled node is ignored.
   const isRunning = (connected && !row?.isStalled) || own !== undefined;
+  // A member that was added has the id `NODE/invited` until its node joins.
   const isStarted = !memberId.endsWith("/invited");
   // The best informed node may run an older release, or may never have heard from this member.
   const zone = rows.flatMap(({ status }) => status?.members ?? [])
@@ -376,7 +379,10 @@ function problemText(members: readonly MemberCondition[]): string {
   ).join(", ");
 }
 
-/** How far an upgrade has come. */
+/**
+ * How far an upgrade has come. The cluster version says which formats the nodes use. Once all nodes
+ * support a newer version, `dkv upgrade finalize` raises it.
+ */
 export interface Upgrade {
   readonly clusterVersion: number;
   /** True if a node supports a newer cluster version. */

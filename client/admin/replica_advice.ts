@@ -35,7 +35,8 @@ export function replicasText({ shards, replicas }: DatabaseInfo): string {
 export function replicaHintsOf(
   { databases, fatalZones = [] }: DatabaseList,
 ): string[] {
-  // A cluster with too few nodes has no element for this number.
+  // For each number of replicas, `fatalZones` has a zone whose loss would stop a shard, or an empty
+  // text. A cluster with too few nodes has no element for this number.
   if (fatalZones[REPLICAS_FOR_TWO_LOSSES - 1] !== "") return [];
   return databases.filter(({ replicas = 0 }) =>
     replicas >= REPLICAS_FOR_ONE_LOSS && replicas < REPLICAS_FOR_TWO_LOSSES

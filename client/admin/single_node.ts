@@ -1,9 +1,10 @@
 /**
- * The library for a page that one node serves, such as the console.
+ * The client for a web page that one node serves, such as the console.
  *
  * A page must show an outage at once, and loads again by itself. So a read gets one attempt, unless
- * it has a `timeoutMs`. The exception is `get`, which takes the pipeline: list the key instead.
- * Writes have the usual retries and write ids, and all calls follow splits.
+ * it has a `timeoutMs`. The exception is `get`, which goes through the pipeline and is retried
+ * there: list the key instead. Writes have the usual retries and write ids, and all calls follow
+ * splits.
  *
  * @module
  */
