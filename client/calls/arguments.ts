@@ -12,14 +12,19 @@
 import { isAbortSignal, isBytes } from "../../base/realms.ts";
 
 /**
- * The key of an option that only the client sets. It is a symbol, so that the checks of a program's
- * options pass it by.
+ * The key of the option that links a request to its {@linkcode WholeCall}. Only the client sets it.
+ * It is a symbol, so that the checks of a program's options skip it.
  *
  * @internal
  */
 export const STEP_OF: unique symbol = Symbol();
 
-/** A call of several steps, as one of its steps sees it (`transport/timeout.ts`). @internal */
+/**
+ * A call of several steps, as one of its steps sees it (`transport/timeout.ts`). A step here is one
+ * request of the call, such as the read or the write of an `update`.
+ *
+ * @internal
+ */
 export interface WholeCall {
   /** True if the call has the client's timeout, which starts again while the call waits in line. */
   readonly isPatient: boolean;

@@ -2,6 +2,9 @@
  * Copies data that consists of plain objects, arrays, sets, bytes, dates and primitive values.
  * `structuredClone` would copy the whole `ArrayBuffer` behind each small view, and jsdom lacks it.
  *
+ * The client copies the arguments that it uses after a wait, because the program may have reused
+ * its objects and buffers by then.
+ *
  * @module
  */
 

@@ -1,6 +1,9 @@
 /**
  * Ranges of keys whose bounds are names (`nameOf` in `keys.ts`), so that `<` compares them.
  *
+ * Transactions and live views use such _spans_ to find out whether a change concerns the keys that
+ * they have read.
+ *
  * @module
  */
 

@@ -1,5 +1,5 @@
 /**
- * Parses stored values as JSON.
+ * Parses stored values as JSON, for entries and for the messages of queues.
  *
  * @module
  */
