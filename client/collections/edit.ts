@@ -1,10 +1,11 @@
 /**
  * Writes a new value into the JSON of an old value. A part that is equal at the same path keeps its
- * text, with the digits, escapes and wrappers that its writer chose. Fields keep their order, and
- * new fields come last.
+ * text, with the digits, escapes and wrappers such as `{"$numberLong":"5"}` that its writer chose.
+ * Fields keep their order, and new fields come last.
  *
  * A JavaScript value can't hold all that other programs write, so `update` and `migrate` edit the
- * text. A long fraction that moves to another path is still rounded.
+ * text. A fraction with more digits than JavaScript keeps is still rounded if it moves to another
+ * path.
  *
  * @module
  */

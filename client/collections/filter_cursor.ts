@@ -16,7 +16,10 @@ import { encodeQueryValue } from "../../proto/formats/index_entry.ts";
 import { checksumOf } from "../../proto/formats/index_selection.ts";
 import { cursorOf } from "../operations/index_query.ts";
 
-/** No cursor without a filter has this character, so a page without a filter refuses the others. */
+/**
+ * Follows the filter's checksum in a cursor. A cursor without a filter never has this character, so
+ * a page without a filter refuses the cursors of filtered pages.
+ */
 const SEPARATOR = ".";
 
 /** The cursors of one filter. The checksum in them only detects mistakes. @internal */

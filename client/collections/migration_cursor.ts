@@ -7,6 +7,9 @@
  *   dQ~1.3.3.Ny9h~2.3.3     the prefix "u": shard 1 after the key "7/a", and all of shard 2
  * ```
  *
+ * The path and the keys are in Base64URL. The three numbers are the name of the shard: its number,
+ * how many shards the client knows, and how many the database was created with.
+ *
  * @module
  */
 

@@ -1,6 +1,7 @@
 /**
- * Reads the entries of a mirror as records. A mirror's reads are synchronous, so the mirror shows
- * an entry only after an asynchronous schema has answered, and keeps that answer.
+ * Reads the entries of a mirror, the copy in memory that `Collection.mirror` keeps, as records. A
+ * mirror's reads are synchronous, so the mirror shows an entry only after an asynchronous schema
+ * has answered, and keeps that answer.
  *
  * @module
  */

@@ -1,7 +1,8 @@
 /**
- * Follows the unknown fields of array elements (`unknown_fields.ts`) when a program removes,
- * inserts, sorts or copies elements. A field is recognized by its name and its value, so a
- * misspelled field doesn't pass for a stored field.
+ * Follows the unknown fields of array elements when an update or a migration removes, inserts,
+ * sorts or copies elements. An _unknown_ field is a stored field that the schema leaves out of its
+ * output, and that the write must keep (`unknown_fields.ts`). A field is recognized by its name and
+ * its value, so a misspelled field doesn't pass for a stored field.
  *
  * @module
  */
@@ -46,7 +47,8 @@ export function movedFields(
 
 /**
  * The first of the `vacated` fields that is lost although its element may still be there: a newly
- * built element has the place of that element, or its known fields.
+ * built element has the place of that element, or has the same known fields. An element is newly
+ * built if the old value has no equal element, as after `{ id: item.id }` instead of `{ ...item }`.
  *
  * @internal
  */

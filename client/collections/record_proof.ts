@@ -2,6 +2,10 @@
  * What the read of one doubtful record proves (`agreement.ts`): about that record, about the same
  * record under other schemas, and about the other records of its kind.
  *
+ * A _kind_ is all records with the same version and the same gaps. The gaps are _uniform_ if the
+ * schema treats them alike in all these records (`schema_description.ts`). `doubt_check.ts` uses
+ * the proofs to read as few records as possible.
+ *
  * @module
  */
 

@@ -1,7 +1,8 @@
 /**
  * Refuses a put that saves a record which the program has read, and that would remove the record's
- * TTL or unknown fields without saying so. A read shows neither, so saving a login would make the
- * login permanent, and would erase the fields of a newer release.
+ * TTL or unknown fields without saying so. Unknown fields are the stored fields that the schema
+ * leaves out. A read shows neither, so reading and saving a login with a TTL would make the login
+ * permanent, and would erase the fields of a newer release.
  *
  * Keeping them instead would be a guess: a seat that is paid must stop expiring, and a name that
  * goes to a new owner must not inherit a field.
@@ -56,6 +57,7 @@ export function checkReplacement(
         "change the record with update, or pass keepTtl: true; keepTtl: false stores the record forever",
     });
   }
+  // `fitsSchema` is the schema with which an earlier read has found no unknown field.
   if (mayDropFields(put) || old.fitsSchema === format.schema) return;
   const found = findUnknownField({ key, value: old.value }, format);
   return andThen(found, (path) => {

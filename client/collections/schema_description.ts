@@ -1,6 +1,7 @@
 /**
  * What a schema says about a path, by its Standard JSON Schema. Filters ask whether reads show the
- * stored field, and the check of an index asks whether one record can vouch for others.
+ * stored field, and the check of an index asks whether the read of one record shows what becomes of
+ * all records that lack the same field (`record_proof.ts`).
  *
  * Whatever the description doesn't settle gets the answer that makes the client read each record,
  * which is slow but always right. So does a schema that can't describe itself.

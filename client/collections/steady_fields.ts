@@ -1,14 +1,16 @@
 /**
- * Remembers which fields of a schema don't depend on the clock or on chance.
+ * Remembers which fields of a schema are _steady_: they don't depend on the clock or on chance.
+ * `schema.ts` refuses a value that would differ in each read.
  *
- * Only a second run of a schema shows such a field, and only if the clock has moved since the first
- * run. Two runs usually fall into one millisecond, so the first check of each field waits for the
- * next millisecond. It uses no timer, because a mirror's read and a transaction's `put` must
- * not become asynchronous. It takes less than a millisecond, and later checks don't wait.
+ * Only a second run of a schema reveals a field that depends on the clock, and only if the clock
+ * has moved since the first run. Two runs usually fall into one millisecond, so the first check of
+ * each field waits for the next millisecond. It uses no timer, because a mirror's read and a
+ * transaction's `put` must not become asynchronous. It takes less than a millisecond, and later
+ * checks don't wait.
  *
  * Without the wait, a transform that stamps the time would pass, and its record could never be
- * read. A coarser clock isn't noticed, nor a stamp that only some records get in a field where
- * other records keep such a time.
+ * read. Two cases still pass: a clock with steps of more than a millisecond, and a transform that
+ * stamps only some records, if the field has passed its check in another record.
  *
  * @module
  */
@@ -19,7 +21,10 @@ import { MAX_DEPTH, type Path } from "../../proto/formats/extended_json.ts";
 import { type Container, isContainer } from "../../proto/formats/json_text.ts";
 import { idOf } from "./difference.ts";
 
-/** The keys of a dictionary are fields without end. Further fields are checked without a wait. */
+/**
+ * The most fields remembered for a schema, because each key of a dictionary counts as a field.
+ * Further fields are checked without a wait.
+ */
 const FIELDS_MAX = 256;
 /** Some runtimes, such as Cloudflare Workers, stop the clock while code runs. */
 const CLOCK_READS_MAX = 100_000;
