@@ -16,7 +16,7 @@
  * A shard refuses a write only if no attempt of the write has had an effect there, or ever will. So
  * a held write is sent as a new write, and is still applied once.
  *
- * Each of these rules prevents a further race with a split:
+ * Each of these rules prevents a further race with a split. Some are implemented in other modules:
  *
  * - A refused call counts as settled. Otherwise, a refused read would block the write behind it,
  *   and the old name would never have answered all that was sent.
@@ -25,9 +25,9 @@
  *   may assume wrongly. An export states the number of shards in every name, too, and so misses no
  *   new shard.
  * - Renewals of leases follow the owner, or a listener would lose its jobs.
- * - A write waits for the feed that has its key when the write returns, so a cache that is still
- *   fresh by the parent doesn't miss an own write to the child.
- * - One command holds a whole page of a revert, because the page has only one write id.
+ * - A write waits for whichever feed has its key at the moment of the response. Otherwise, a cache
+ *   that still follows the parent could miss the client's own write to the child.
+ * - A revert sends each page of keys as one command, because the page has only one write id.
  *
  * @see docs/decisions.md#a-call-states-how-many-shards-its-client-knows
  * @module
@@ -50,8 +50,8 @@ interface Routed {
 }
 
 /**
- * What an operation without a `shardHash` resolves with: the result of its shard, or after a split
- * the outcome in each shard that has replaced it.
+ * What an operation without a `shardHash` (the delete of a range across shard keys) resolves with:
+ * the result of its shard, or after a split the outcome in each shard that has replaced it.
  */
 export type Rerouted<Shard, Result> =
   | Result

@@ -20,6 +20,10 @@
  * number of shards, because `prefix`, `watch` and the order of calls need the shard of a key at
  * once.
  *
+ * Each call carries the _name_ of its shard: the shard's `number`, how many shards the client knows
+ * (`known`), and how many the database was created with (`base`). By that name, a shard sees
+ * whether the client has missed one of its splits (`proto/formats/shard_layout.ts`).
+ *
  * @module
  */
 
@@ -93,7 +97,10 @@ export class Shards {
   readonly updateQueues: UpdateQueues = new Map();
   /** The updates and transactions that try again after a conflict. */
   readonly conflictQueues: ConflictQueues = new Map();
-  /** Counts the puts and transactions of the client, without the commits of handlers. */
+  /**
+   * Counts the puts and transactions of the client, without the commits of handlers. By this count,
+   * `Admin.clear` notices that the program has written keys since its call.
+   */
   keyWrites = 0;
   /** For each running `Admin.clear`, the leases that the client has asked for since that call. */
   readonly laterLeases: Set<Set<bigint>> = new Set();
@@ -139,6 +146,7 @@ export class Shards {
    */
   afterRestore(): Shards | null {
     const { connections, pin } = this.endpoints;
+    // `pin` has the id of the database that this client is bound to.
     if (!isIdOfDefault(pin.id)) return null;
     return this.#restored ??= new Shards(
       new Endpoints(connections, "default"),
@@ -208,6 +216,7 @@ export class Shards {
   has({ name }: Shard, hash: number): boolean {
     const { layout } = this;
     let owner = ownerOfHash(hash >>> 0, layout);
+    // Undoes the splits that the name doesn't know, by going from each child to its parent.
     while (owner >= Math.max(name.known, layout.base)) {
       owner = parentOf(layout, owner)!;
     }

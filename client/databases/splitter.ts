@@ -43,7 +43,7 @@ export interface SplitCalls {
   /** The time limit of one call. */
   readonly timeoutMs: number;
   list(limits: CallOptions): Promise<{ databases: readonly SplitState[] }>;
-  /** Begins to split the shard that contains this position. */
+  /** Begins to split the shard whose range has this cut (`proto/formats/shard_layout.ts`). */
   begin(cut: number, limits: CallOptions): Promise<void>;
 }
 
