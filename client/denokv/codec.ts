@@ -2,6 +2,8 @@
  * Converts the keys, values and versionstamps of programs to their forms in the store, and back.
  * The errors match the errors of Deno 2.9.3.
  *
+ * A _versionstamp_ is Deno KV's form of a revision: 10 bytes, written as 20 hexadecimal digits.
+ *
  * @module
  */
 
@@ -147,6 +149,7 @@ export function fromEntry<T>(
   };
 }
 
+/** `count` tells apart the writes that have only enqueued, which take no revision of their own. */
 export function versionstampOf(revision: number, count = 0): string {
   return Buffer.from(toVersionstamp(revision, count), "latin1").toString("hex");
 }

@@ -14,6 +14,7 @@ import type { Entry } from "../calls/result.ts";
 
 const BATCH_ENTRIES = 100;
 const BATCH_ENTRIES_MAX = 500;
+/** Each part of an encoded key begins with a lower byte (`proto/formats/denokv_key.ts`). */
 const AFTER_ALL_PARTS = Uint8Array.of(0xff);
 
 /**
