@@ -40,7 +40,8 @@ export function turnPage(period: Period, next: Uint8Array): void {
 }
 
 /**
- * The state at a time includes the writes of that millisecond, which may have begun later.
+ * The time at which to find the first revision of a period that begins at `time`. The state at
+ * `time` itself includes the writes of that millisecond, which may have begun later.
  *
  * @internal
  */
