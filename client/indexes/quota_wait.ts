@@ -1,6 +1,6 @@
 /**
- * Lets a scan wait for the quota of its database. Otherwise, a scan of more records than the quota
- * allows in a second could never end.
+ * Lets a scan wait for its database's quota of requests per second. Otherwise, a scan of more
+ * records than the quota allows in a second could never end.
  *
  * @module
  */

@@ -3,6 +3,9 @@
  * scan. An index selects whole records, so the sum of `lines.cents` for `equals: "pear"` on
  * `lines.sku` would otherwise add all lines of the orders that have a pear.
  *
+ * A filter says which elements it means with the operator `some`. The option `each` of totals
+ * counts a record once for each element of an array.
+ *
  * @module
  */
 
@@ -26,7 +29,7 @@ type Query = IndexFilter & { readonly index: IndexDefinition };
 
 /**
  * Adds a condition that always holds for each selecting field that may share an array with another
- * path. The scan then refuses the first record in which it does (`shared_arrays.ts`).
+ * path. The scan then refuses the first record in which it does (`proto/formats/shared_arrays.ts`).
  *
  * @throws {DkvError} INDEX_INVALID if `each` would take all elements of the selected records,
  *   although the index selects by one element.
@@ -47,6 +50,7 @@ export function withSelectedPaths(
     path.length > 1 && others.some((other) => other?.[0] === path[0]) &&
     !chosen.some((array) => isWithin(path, array!))
   ).map((path) => (
+    // No value is in an empty list, so this condition always holds.
     { field: path.join("."), anyOf: { equals: [] }, isNegated: true }
   ));
   return { ...message, conditions: [...conditions, ...added] };

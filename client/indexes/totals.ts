@@ -1,6 +1,6 @@
 /**
  * Combines the lists of indexes of several shards. Every shard reports its own part of a
- * declaration for all tenants (`tenant.ts`), but people and programs want one index.
+ * declaration for all tenants (`proto/formats/tenant.ts`), but people and programs want one index.
  *
  * @module
  */
