@@ -1,5 +1,5 @@
 /**
- * Reads and deletes several keys in one call.
+ * Reads and deletes several keys in one call, for `getMany` and `deleteMany`.
  *
  * @module
  */
@@ -71,7 +71,7 @@ export async function getMany(
 
 /**
  * Reads keys at one current revision: with one transaction if their entries fit into its response,
- * and otherwise one by one, at the revision of a snapshot.
+ * and otherwise one by one, at the revision that `Requests.snapshot` has found.
  */
 async function getTogether(
   requests: Requests,
@@ -80,7 +80,8 @@ async function getTogether(
 ): Promise<(Entry | null)[]> {
   const keysMax = CLIENT_LIMITS.transactionOperationsSettingMin;
   const parts = partsOf(keys, { prefix: requests.prefix, keysMax });
-  // A snapshot that began only after a refusal would show the client's later writes.
+  // Asks for the revision at once. If it waited until the store had refused the transaction as too
+  // large, that revision could include the client's later writes.
   const [snapshots, entries] = await Promise.all([
     Promise.all(parts.map((part) => requests.snapshot(part, deadline.left()))),
     parts.length === 1 ? getIfFitting(requests, keys, deadline.left()) : null,
@@ -135,7 +136,8 @@ export function deleteMany(
     if (options.returnPrevious || part.length <= UNDIVIDED_KEYS_MAX) {
       return deleteTogether(requests, part, options);
     }
-    // Without a turn, a half could delete what the client has written since the call.
+    // `deleteOrHalve` may send a half of the keys later. Without a turn, that half could delete
+    // what the client has written since the call.
     const copy = copyPlainData(part);
     const targets = copy.map((key) => requests.prefix.key(key));
     return requests.inTurn(

@@ -25,7 +25,10 @@ import type { CallLimits } from "../transport/channel.ts";
 import type { Endpoints } from "../transport/endpoints.ts";
 import { type Call, callOf, type Endpoint } from "../transport/endpoint.ts";
 
-/** The first call is in time even for the shortest `historyMs`. Nodes say when to renew. */
+/**
+ * The delay before a hold is taken. It is short enough for the lowest `historyMs`, the setting for
+ * how long nodes keep the history. Each response says when to renew the hold.
+ */
 const FIRST_CALL_MS = 250;
 /** The pause after a call that has failed. */
 const RETRY_MS = 500;
@@ -55,8 +58,8 @@ export interface HeldState {
 }
 
 /**
- * The work must keep a reference to its hold. A hold without one ends at a garbage collection,
- * because an iterator that a program has dropped never runs its `finally`.
+ * The work must keep a reference to its hold. A hold without such a reference ends at a garbage
+ * collection, because an iterator that a program has dropped never runs its `finally`.
  *
  * @internal
  */
@@ -108,6 +111,7 @@ export class HistoryHold {
     if (!this.#isSent) return;
     const { connections } = this.#endpoints;
     connections.beginWrite();
+    // The revision 0 ends a hold.
     this.#send({ revision: 0 }, { timeoutMs: RELEASE_TIMEOUT_MS })
       .catch(() => {})
       .finally(() => connections.endWrite());

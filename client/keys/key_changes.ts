@@ -2,6 +2,9 @@
  * What a write has really changed, as far as its request and its response tell. A failed check, a
  * delete of a missing key and the renewal of a TTL change nothing.
  *
+ * `outside_writes.ts` collects these changes, so that a transaction or an update can tell whether
+ * its own function has caused its conflict.
+ *
  * @module
  */
 

@@ -70,6 +70,7 @@ export interface LeaseStatus {
 /** The calls that a {@linkcode Lease} makes. @internal */
 export interface Renewals {
   keepAlive(lease: bigint, options: CallOptions): Promise<unknown>;
+  /** Makes one further attempt while a renewal has no answer (`spare_renewals.ts`). */
   sendSpare(lease: bigint, turn: number): Promise<boolean>;
   revoke(lease: bigint, options: RetryOptions): Promise<void>;
 }
@@ -208,8 +209,8 @@ export class Lease implements AsyncDisposable {
 
   /**
    * Resolves once more than half of the TTL is left, which is usually at once. A lease that was
-   * granted or renewed across an outage may be about to be lost. If it is, the promise stays
-   * pending.
+   * granted or renewed across an outage may be about to be lost. If the lease is lost, the promise
+   * stays pending.
    *
    * @internal
    */

@@ -40,6 +40,7 @@ export class LeaseCalls {
     const { shards, home } = this.#requests;
     const key = shards.isSharded && home !== null ? toBytes(home) : undefined;
     const request = { lease, ttlMs: toInteger(ttlMs), key };
+    // A running `Admin.clear` must not revoke this lease.
     for (const leases of shards.laterLeases) leases.add(lease);
     await this.owner.write(KEY_VALUE_GRANT, request, call);
     return { lease, ttlMs };
@@ -69,7 +70,8 @@ export class LeaseCalls {
       if (error !== null) throw errorOf(error);
       return { ttlMs };
     }, { ...options, write: true }).catch((error) => {
-      // A renewal has no stored result. But once the lease is gone, so is the effect of any copy.
+      // The store keeps no result of a renewal, so after a lost attempt, the outcome is unknown.
+      // But once the lease is gone, it doesn't matter whether that attempt has renewed it.
       const last = lastFailureOf(error);
       throw hasCode(last, "LEASE_NOT_FOUND", "DATABASE_REPLACED")
         ? last

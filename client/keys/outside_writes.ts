@@ -78,7 +78,10 @@ export class OutsideWrites {
   readonly #call: keyof typeof ADVICE;
   #run: WatchedRun | undefined;
   #isRepeated = false;
-  /** True if the last run has conflicted with itself. Once may be a setup that isn't repeated. */
+  /**
+   * True if the last run has conflicted with itself. A single such run is allowed, because its
+   * write may be a setup that the next run skips.
+   */
   #hasOutdatedItself = false;
 
   constructor(client: object, call: keyof typeof ADVICE) {

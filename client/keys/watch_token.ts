@@ -13,6 +13,9 @@
  * the shards under their old names. They then deliver the same changes as before, up to the split,
  * so the counts in the token stay exact.
  *
+ * The name of a shard is `number/known/base`: its number, how many shards the client knows, and how
+ * many shards the database was created with (`proto/formats/shard_layout.ts`).
+ *
  * @module
  */
 
@@ -130,7 +133,8 @@ function coverKeys(names: readonly ShardName[], watched: WatchedKeys): boolean {
   if (base === 0 || !names.every(isValid)) return false;
   if (isLayoutKnown ? base !== layout.base : base > layout.base) return false;
   if (key !== null) return names.length === 1 && mayOwn(names[0]!, key, layout);
-  // A name knows the shard's last split, whose new shard has the number `known - 1`.
+  // The shards of the database's creation must all be there. So must the child of the last split
+  // that each name knows, whose number is `known - 1`.
   const numbers = new Set(names.map(({ number }) => number));
   return numbers.size === names.length &&
     names.every(({ known }) => numbers.has(known - 1)) &&
