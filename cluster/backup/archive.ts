@@ -214,9 +214,9 @@ export function childrenSince(index: number, section: Section): GroupName[] {
 
 /**
  * Adds a section to the sections of its group. If it continues the last section, the two are merged
- * to save memory: a day has 300,000 incremental backups, and a merged section adds only six
- * offsets. Sections aren't merged across a split, because the child needs the parent's sections
- * from before the split, and nothing after it.
+ * to save memory: a day has 300,000 incremental backups, and a merged section adds only six offsets
+ * to the `extents`, which locate its frames in the file. Sections aren't merged across a split,
+ * because the child needs the parent's sections from before the split, and nothing after it.
  */
 function append(sections: ArchivedSection[], next: ArchivedSection): void {
   const last = sections.at(-1);

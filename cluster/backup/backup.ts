@@ -1,6 +1,7 @@
 /**
  * The contents of a backup, independent of where they are stored. `dkv restore` reads every source
- * through this interface.
+ * through this interface: dkv's own backups (`open.ts`), snapshots of etcd (`etcd_snapshot.ts`),
+ * and files of Deno KV (`denokv_file.ts`).
  *
  * @module
  */

@@ -1,6 +1,10 @@
 /**
  * A chain is a full state of a group and the changes that follow it without a gap. Replaying it up
- * to a time or a revision gives the group's state at that point.
+ * to a time or a revision gives the group's state at that point. `open.ts` uses chains to give a
+ * restore that state.
+ *
+ * A _point_ has the counters and clocks of a group after one log entry
+ * (`../disk/timeline_block.ts`). `frame.ts` describes the frames of a section.
  *
  * @module
  */
@@ -46,6 +50,7 @@ export interface Stop extends Point {
  * creation of the group, and includes all later sections until the first gap.
  */
 export function chainsOf(sections: readonly ArchivedSection[]): Chain[] {
+  // `sinceIndex` is null in a full section, and 0 in the changes since the group's creation.
   return sections.filter(({ sinceIndex }) => !sinceIndex)
     .map((first) => new Chain(first, sections))
     .sort((a, b) => a.start.appliedIndex - b.start.appliedIndex);
@@ -84,6 +89,8 @@ export async function stopAtTime(
   const chain = chains.findLast(({ start }) =>
     start.appliedIndex <= stop.appliedIndex
   )!;
+  // The search also finds an entry for a time that the chain doesn't cover: before a start that has
+  // no Unix time, or after the end.
   const isEarly = stop.wallTimeMs === 0 && atMs < chain.fromMs;
   const isLate = stop.appliedIndex === chain.end.appliedIndex &&
     atMs > chain.throughMs;
@@ -105,6 +112,8 @@ export class Chain {
     this.fromMs = isFull ? first.end.wallTimeMs || first.beganMs : 0;
     this.#sections = [first];
     let throughMs = 0;
+    // Add each section that continues the chain without a gap. A section that ends at the same
+    // entry as the chain only shows for how long that state lasted.
     for (const section of all) {
       const { appliedIndex } = this.end;
       if (section.end.appliedIndex > appliedIndex) {
@@ -248,9 +257,10 @@ export class Chain {
   }
 
   /**
-   * Yields the leases that exist at `stop`, and the renewals that replace or follow the {@linkcode
-   * scannedRenewals}, in pages. If `stop` is the start of the chain, they are streamed from the
-   * file. Otherwise, all of them are held in memory while their changes are replayed.
+   * Yields the leases that exist at `stop`, and the renewals that replace or follow the
+   * {@linkcode scannedRenewals}, in pages. A renewal has the form of a lease's row
+   * (`proto/formats/deadline.ts`). If `stop` is the start of the chain, the rows are streamed from
+   * the file. Otherwise, all of them are held in memory while their changes are replayed.
    */
   async *leases(stop: Stop): AsyncGenerator<LeaseRow[]> {
     if (stop.appliedIndex === this.start.appliedIndex) {
@@ -270,7 +280,8 @@ export class Chain {
         const { lease } = event.row;
         const isNew = isLease(lease) && !leases.has(lease);
         if (isDivided && isNew) uncertain.add(lease);
-        // A negative deadline marks the end of a large lease, which may come after the stop.
+        // A negative deadline marks a lease that has begun to end, and whose keys take several
+        // revisions to delete. That beginning may come after the stop.
         if (!isDivided || event.row.deadlineMs >= 0) {
           leases.set(lease, event.row);
         }
@@ -300,6 +311,7 @@ export class Chain {
     }
   }
 
+  /** Returns those of the leases to which no key is attached at `stop`. */
   async #withoutKeys(leases: Set<bigint>, stop: Stop): Promise<Set<bigint>> {
     if (leases.size === 0) return leases;
     const attached = new Map<string, bigint>();

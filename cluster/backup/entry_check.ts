@@ -1,11 +1,12 @@
 /**
- * Compares the entries of a stopped replica's secondary indexes with its records. No backup has
- * entries, but they matter for the replay of the log: a unique index refuses writes by them.
+ * Compares the entries of a stopped replica's secondary indexes with its records. An _entry_ here
+ * is a key by which an index finds a record. No backup has entries. But a backup of stopped nodes
+ * replays the replica's log (`stopped_node.ts`), and a unique index refuses writes by its entries.
  *
  * If an entry is wrong, the log doesn't tell whether a client got its result from this replica or
- * from a replica with the right entries. So a replay accepts each write that either would accept.
- * Extra entries are deleted before the replay, and missing entries stay missing. The price is that
- * the backup may have a write that was refused, and duplicates in a unique index.
+ * from a replica with the right entries. So a replay accepts each write that either replica would
+ * accept. Extra entries are deleted before the replay, and missing entries stay missing. The price
+ * is that the backup may have a write that was refused, and duplicates in a unique index.
  *
  * @module
  */
@@ -46,7 +47,7 @@ interface StoredEntry {
   readonly recordKey: Key | null;
 }
 
-/** A derivation of entries for a replica that has no store. */
+/** Computes the entries that the records call for, in a replica whose store isn't loaded. */
 export function derivationOf({ rows, state, index }: SavedReplica): Derivation {
   const { timer } = rows.pages;
   return new Derivation({
@@ -95,8 +96,9 @@ export function deleteExtraEntries(replica: SavedReplica): void {
 }
 
 /**
- * The entries and doubts that must match the records. That leaves out flaws, and the keys that
- * await their delete, because their index was dropped, or a split has given their record away.
+ * The entries and doubts that must match the records. That leaves out flaws
+ * (`store/indexes/flaws.ts`), and the keys that await their delete, because their index was
+ * dropped, or a split has given their record away.
  */
 function* storedEntries(
   index: KeyIndex,

@@ -1,5 +1,7 @@
 /**
- * Converts the messages in a file of Deno KV to the rows that a restore loads.
+ * Converts the messages in a file of Deno KV to the rows that a restore loads, for
+ * `denokv_file.ts`. _Foreign_ here means from another store, and has nothing to do with splits.
+ * `store/queues/message_index.ts` explains the parts of a row: head, body and note.
  *
  * @module
  */

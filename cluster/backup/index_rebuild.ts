@@ -41,7 +41,10 @@ const SCAN_VERSIONS = 64;
 export interface RebuildOutcome {
   /** What the existing keys may lack, as a part of a sentence; null if they lack nothing. */
   readonly loss: string | null;
-  /** True if replaced versions may lack renewals. That only matters if an undo brings them back. */
+  /**
+   * True if replaced versions may lack renewals. That only matters if the command `undo`, which
+   * takes back a write, makes such a version current again.
+   */
   readonly isHistoryDoubtful: boolean;
   /**
    * True if the old index had entries that no record explains, such as the rest of a dropped index.
@@ -128,6 +131,8 @@ class Rebuild {
       }
       this.#limitMemory();
     }
+    // An unfinished restore has all entries only after its last step that derives entries, which
+    // sets `entryCursor` to null.
     const { restore } = this.#state;
     if (!restore?.isLoading || restore.entryCursor === null) {
       this.#deriveEntries();

@@ -1,8 +1,8 @@
 /**
- * Finds the keys of a shard that was made by a split, if no stopped node has a copy of that shard.
- * Its *ancestors* had those keys: its parent, the parent of its parent, and so on. An ancestor
- * deletes them after the split, so the newest copy of an ancestor may lack keys that an older copy,
- * in another directory, still has.
+ * Finds the keys of a shard that was made by a split, if no stopped node has a copy of that shard,
+ * for a backup of stopped nodes (`offline.ts`). Its *ancestors* had those keys: its parent, the
+ * parent of its parent, and so on. An ancestor deletes them after the split, so the newest copy of
+ * an ancestor may lack keys that an older copy, in another directory, still has.
  *
  * @module
  */
@@ -50,11 +50,14 @@ export function findInheritance(
       const copy = node.rescue(ancestor.group);
       if (copy === null) continue;
       const { storeState: state } = copy.storage;
+      // `handover` names the child until the ancestor begins to delete the child's keys, and
+      // `trimCursor` is null once the ancestor has deleted them all.
       const isComplete = !hasSplitOff(state, heir) ||
         state.shard!.handover?.group === heir;
       const hasKeys = isComplete || state.shard!.trimCursor !== null;
       const found = { copy, ancestor, heir, isComplete };
       const isBest = hasKeys && (best === null || isBetter(found, best));
+      // Closes whichever copy isn't the best any more.
       using _other = isBest ? best?.copy : copy;
       if (isBest) best = found;
     }

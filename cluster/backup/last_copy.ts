@@ -1,8 +1,10 @@
 /**
  * Keeps a new backup from replacing the last copy of other data. After the loss of all disks, the
- * nodes form a new, empty cluster, whose nightly job saves to the usual name. Refusing that backup
- * would leave a restored cluster, which also has a new id, without backups until somebody notices.
- * So the older file gets another name.
+ * nodes form a new, empty cluster, whose nightly job saves to the usual name. So `save.ts` gives
+ * the older file another name if that file is from a cluster with another id.
+ *
+ * Refusing the new backup instead wouldn't do: a restored cluster also has a new id, and would get
+ * no backups until somebody notices.
  *
  * @module
  */

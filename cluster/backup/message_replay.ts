@@ -1,11 +1,13 @@
 /**
- * Computes the messages of a group at one moment, from a scan of its messages and from their
- * changes since that scan began. Each change carries whole parts of a message, so it doesn't matter
+ * Computes the messages of a group at one moment, for a restore (`chain.ts`). The sources are the
+ * _scan_, in which a full section has copied the messages one after the other (`section.ts`), and
+ * the changes of messages since that scan began. A message has up to three parts: head, body and
+ * note (`store/queues/message_index.ts`). Each change carries whole parts, so it doesn't matter
  * whether the scan has already seen the change.
  *
  * The bodies of the messages may not fit into memory. So a first pass over the changes keeps only
- * the other parts, heads and notes (`store/queues/message_index.ts`), and the bodies are streamed
- * afterwards: from the scan, and from a second pass.
+ * the heads and notes, and the bodies are streamed afterwards: from the scan, and from a second
+ * pass.
  *
  * @module
  */

@@ -6,7 +6,8 @@
  * (`store/eras.ts`), and nobody knows in which era the clocks were right. A time is certain if it
  * appears only in eras whose clocks agree with the current clocks. Any other time is interpreted
  * once with the clocks of each era, and is refused unless all interpretations arrive at the same
- * revision. In this example, the clocks were five hours ahead for a while:
+ * revision. In this example, the clocks were five hours ahead for a while. The _shift_ of an era is
+ * the sum of all jumps before it:
  *
  * ```text
  *   stamps   10:00  10:01 │ 15:02  15:03 │ 10:04  10:05  now
@@ -149,6 +150,7 @@ function* read(
   timeMs: number,
   { clocks, period: { first, now } }: { clocks: Point; period: Period },
 ): TimelineSearch<Reading> {
+  // Subtract the shifts, so that the times of all eras can be ordered.
   const wantedMs = timeMs - clocks.shiftMs;
   const { before, after } = yield (point) => steadyMs(point) > wantedMs;
   const isInside = before !== null && wantedMs >= steadyMs(first) &&

@@ -1,6 +1,11 @@
 /**
- * Makes a backup from the data directories of stopped nodes: the newest copy of each group, with a
- * warning for everything that is or may be missing. The warnings stay in the backup.
+ * `dkv backup --data` makes a backup from the data directories of stopped nodes: the newest copy of
+ * each group, with a warning for everything that is or may be missing. The warnings stay in the
+ * backup.
+ *
+ * `stopped_node.ts` opens a temporary _copy_ of each replica. The _replay_ of a copy applies the
+ * log entries that its SQLite file lacks. A _placement_ is the catalogue's row for a group, with
+ * the hosts of its replicas.
  *
  * @module
  */
@@ -88,6 +93,7 @@ export async function* offlineBackup(
 
 class Salvage {
   readonly #nodes: readonly StoppedNode[];
+  /** The nodes whose directories are older than a state that another node has seen of them. */
   readonly #outdated: ReadonlySet<StoppedNode>;
   readonly #warnings: Set<string>;
   /** The groups to save besides `default`. A saved shard adds the shards that it has split off. */
@@ -234,7 +240,10 @@ class Salvage {
     return true;
   }
 
-  /** Turns to the damaged files only if the intact copies may lack an acknowledged write. */
+  /**
+   * Opens and replays the newest copy of a group. Turns to the damaged files only if the intact
+   * copies may lack an acknowledged write.
+   */
   #newest(group: GroupId): Newest | null {
     const intact = this.#newestOf(group, (node) => node.open(group));
     const damaged = this.#nodes.filter((node) => node.isDamaged(group));

@@ -2,8 +2,8 @@
  * Packs the versions of a backup into the blocks in which replicas store them. `dkv restore` does
  * that once, so that each replica only has to verify and insert the blocks.
  *
- * The log delivers the blocks, so a restore works beside live databases, and gets replication and
- * crash recovery from Raft. A snapshot couldn't deliver them: it replaces a whole file, but the
+ * Raft's log delivers the blocks, so a restore works beside live databases, and gets replication
+ * and crash recovery from Raft. A snapshot couldn't deliver them: it replaces a whole file, but the
  * file of `default` also has users, sessions and the catalogue, which change meanwhile.
  *
  * @module
@@ -36,8 +36,9 @@ const KEPT_BYTES_MIN = BLOCK_BYTES / 4;
 const DELETE = { createRevision: 0, version: 0, lease: 0n, value: NO_BYTES };
 
 /**
- * Older backups have the cursors of named migrations. The key of a cursor is this prefix, the
- * prefix of its records, a zero byte, and the name as JSON.
+ * Backups from before dkv 0.3.0 may have the cursors of named migrations, which said how far a
+ * migration of records had got. A restore drops the cursors. The key of a cursor is this prefix,
+ * the prefix of its records, a zero byte, and the name as JSON.
  */
 const CURSORS: Key = `${BOOKKEEPING}m`;
 

@@ -2,6 +2,9 @@
  * The messages of `Cluster.Backup` in `proto/kvstore.proto`, as the command line and other nodes
  * send and receive them.
  *
+ * The request for an incremental backup has a _cursor_ for each group, which says where the group's
+ * previous section has ended.
+ *
  * @module
  */
 

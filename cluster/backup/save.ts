@@ -1,5 +1,6 @@
 /**
- * Writes a backup, and verifies it on the way.
+ * Writes the bytes of a backup as they arrive, for `dkv backup`, and verifies them on the way
+ * (`scan.ts`).
  *
  * @module
  */

@@ -1,5 +1,7 @@
 /**
- * Verifies a backup in one pass, with constant memory, and returns its table of contents.
+ * Verifies a backup in one pass, with constant memory, and returns its table of contents: the
+ * sections, and where their frames are in the file. `frame.ts` describes the format. The pass runs
+ * when a backup is written (`save.ts`), and again when it is opened (`archive.ts`).
  *
  * @module
  */
@@ -109,7 +111,8 @@ export async function scanNext(
     } else if (type === "section") {
       const section = parse<Section>(body, reader);
       open = { ...section, path, extents: {} };
-      // Before an incremental section, a preamble is the rest of a full section that has failed.
+      // Only a full section has a preamble. One that precedes an incremental section was left by a
+      // full section that has failed.
       if (section.sinceIndex === null) Object.assign(open, preamble);
       preamble = null;
     } else if (

@@ -1,5 +1,7 @@
 /**
  * Turns a replica into a section of a backup while the replica keeps applying entries.
+ * `service/replica_reader.ts` calls this module for running replicas, and `offline.ts` for stopped
+ * nodes. `frame.ts` describes the frames.
  *
  * A section is a generator, and the replica applies entries between its steps. Versions and the
  * timeline are only appended to, so their ends at one moment define a consistent state. Leases are
@@ -98,6 +100,7 @@ export function* fullSection(
   yield* renewalFrames(store);
   while (store.isPaused) yield null;
   const { state } = store;
+  // A restore replaces all data, so the scanned messages and renewals would be outdated.
   if (state.restore !== before.restore) return false;
   source.onBegin?.();
   const settings = otherSettings ?? [...rows.users(), ...rows.catalogueRows()];
@@ -106,6 +109,7 @@ export function* fullSection(
   const duringScan = { after: before.appliedIndex, last: state.appliedIndex };
   if (!(yield* messageLogFrames(rows, duringScan))) return false;
   yield* settingsFrames(settings, state);
+  // `physicalRevision` and `physicalPosition` change when the replica removes compacted rows.
   const isUnchanged = () =>
     store.state.restore === state.restore &&
     store.state.physicalRevision === state.physicalRevision &&

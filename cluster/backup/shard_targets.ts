@@ -1,17 +1,16 @@
 /**
  * Finds out which shards a database had at the moment that is restored, and which saved state each
- * of them gets.
+ * of them gets, for `open.ts`.
  *
  * The catalogue alone doesn't tell. Each group is saved at a moment of its own, so a shard may have
- * split, and deleted the keys of its child, although the saved catalogue doesn't list the child.
- * So the sections list the splits of their shard, too.
+ * split, and deleted the keys of its child, although the saved catalogue doesn't list the child. So
+ * each section lists the splits of its shard, and a restore takes the layout from these lists.
  *
  * A state may have more keys than its shard owns. The restored shard hides and deletes them, as it
  * does after a split.
  *
- * Each section lists its shard's splits, and a restore takes the layout from them, because the
- * backup's catalogue may be older than a parent that is already trimmed. The first section of a
- * child continues the parent's last section before the split, so an archive has no gap there.
+ * The first section of a child continues the parent's last section before the split, so an archive
+ * has no gap there.
  *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
