@@ -2,8 +2,9 @@
  * A SQLite file that is to become the file of a replica: an empty file for a new replica, a
  * snapshot from another node, or the copy from which a split makes a shard.
  *
- * A restart deletes all drafts. So SQLite writes a draft without any sync, which would block the
- * thread, and the draft is synced in the background before it gets the name of the replica:
+ * A restart deletes all drafts. So SQLite writes a draft without any sync, because SQLite's syncs
+ * would block the thread. The draft is synced in the background before it gets the name of the
+ * replica:
  *
  * ```text
  *   write ─▶ close ─▶ sync the file ─▶ rename it ─▶ sync the directory

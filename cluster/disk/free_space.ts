@@ -8,7 +8,10 @@ import { rmSync, statfsSync, statSync } from "node:fs";
 import { DkvError } from "../../base/errors.ts";
 import { isNoSpace } from "../../base/files/files.ts";
 
-/** The words with which either end refuses a copy, and by which its sender knows why it waits. */
+/**
+ * Part of the error with which the sender or the receiver of a snapshot refuses it for lack of disk
+ * space. The sender looks for these words to show that it is waiting for room.
+ */
 export const NO_ROOM = "has no room for the copy";
 
 /**

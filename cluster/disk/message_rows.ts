@@ -2,6 +2,9 @@
  * The part of a replica's SQLite file that belongs to queues: the messages (`message_table.ts`) and
  * the log of their changes (`message_log.ts`). This module decides when their buffers are written.
  *
+ * A message has a small head, and up to two larger _parts_, its body and its note
+ * (`store/queues/message_index.ts`).
+ *
  * @module
  */
 
@@ -161,7 +164,7 @@ export class SqliteMessageRows implements MessageRows {
     return this.#file.run(() => this.#log.bytes);
   }
 
-  /** About how many bytes of pages the next commit writes, beyond what the redo log counts. */
+  /** About how many bytes of pages the next commit writes, beyond what `redo_log.ts` counts. */
   get pendingBytes(): number {
     return this.#table.pendingBytes + this.#log.bufferBytes;
   }

@@ -1,7 +1,9 @@
 /**
  * The messages of queues in a replica's SQLite file, and a buffer for their newest changes. Each
  * message has a row in table `message_head`, and may have one in `message_body` and `message_note`.
- * All three are keyed by the message's number. Table `queue` has the state of each queue.
+ * All three are keyed by the message's number. The head is small and changes often. The other two
+ * are the message's _parts_: the body has the value and the options, and the note has errors,
+ * progress and result. Table `queue` has the state of each queue.
  *
  * The buffer is written at the next commit, or when it is large. Most jobs end before then, and
  * never touch the tables.

@@ -1,7 +1,11 @@
 /**
- * Frees the pages of table `event` that a removal of versions leaves half empty. SQLite merges a
- * page with its neighbours only when two thirds of it are empty. After a split, each shard removes
- * about every second version, so its file, and its use of the quota, would hardly shrink.
+ * Frees the SQLite pages that a removal of versions leaves half empty in table `event`, whose rows
+ * are blocks of versions (`version_table.ts`). SQLite merges a page with its neighbours only when
+ * two thirds of it are empty. After a split, each shard removes about every second version, so its
+ * file, and its use of the quota, would hardly shrink.
+ *
+ * The packer follows the removal, one _stretch_ of consecutive blocks at a time. If little is left
+ * of a stretch, the packer deletes its blocks and inserts them again.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
  * Table `page` of a replica's SQLite file: the pages of the key index (`store/lsm/page_file.ts`).
- * The manifest of the index is the saved value `index`.
+ * Each such page is one row, and is not a page of SQLite. The _manifest_ says which pages form the
+ * index. It is kept in the saved value `index` (`saved_values.ts`).
  *
  * @module
  */
@@ -40,6 +41,7 @@ export class PageTable implements PageRows {
   readonly timer: StepTimer;
   readonly #options: SessionTableOptions;
   #sql!: Statements;
+  /** Returns the manifest for the next commit; null while the saved manifest is current. */
   #deferred: (() => unknown) | null = null;
   /** Null until it is read from the saved value. */
   #knownTotals: PageTotals | null = null;

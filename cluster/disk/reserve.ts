@@ -4,8 +4,8 @@
  * system that compresses or deduplicates would store any other bytes in almost no space.
  *
  * A delete writes each key once more before a compaction frees anything, and a compaction may
- * rewrite the whole file. So the reserve grows with the data, and a few rounds of both free a disk
- * of any size.
+ * rewrite the whole file. So the reserve grows with the data, and a few rounds of deleting and
+ * compacting free a disk of any size.
  *
  * Another program can take the released space first. So a group must be able to postpone its
  * commit; see `redo_log.ts`.
@@ -14,8 +14,8 @@
  * a larger commit would still not fit.
  *
  * On a nearly full disk, a large atomic delete fails with DISK_FULL, and a large lease ends in
- * several revisions. The largest ones need about 150 MiB of free space, or 1.2 GiB on a node with
- * 16 busy shards.
+ * several revisions. The largest deletes and leases need about 150 MiB of free space, or 1.2 GiB on
+ * a node with 16 busy shards.
  *
  * If another program fills the disk at once, the writes of the last moments go into the reserve.
  * With more than about 35 MiB of them, deletes can fail until the journal is shorter. When space
@@ -30,7 +30,7 @@ import { hasCode } from "../../base/errors.ts";
 import { unlessFull } from "../../base/files/files.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 
-/** The reserve has this part of the size of the data, unless its least size is more. */
+/** The size of the reserve as a fraction of the data, unless `bytesMin` is more. */
 const DATA_PART = 1 / 10;
 const PIECE = new Uint8Array(1024 * 1024);
 /**

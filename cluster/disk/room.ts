@@ -15,13 +15,14 @@
  * The last level exists because a leader accepts deletes as soon as a majority has room again.
  * These deletes would take the last space of a node whose compaction is slower.
  *
- * The footprint of a request says which space it needs (`store/users/footprint.ts`). What only adds
- * history and can recur, such as the failure of a job, may use 12 MiB of the reserve. Failing jobs
- * would otherwise use up the reserve, and the node couldn't commit the deletes that free it.
- * Deletes, the expiry, trimming and drops of indexes go on until 24 MiB are left, which a
+ * The footprint of a request says which space it needs (`store/users/footprint.ts`). A request that
+ * only adds history and can recur, such as the failure of a job, may use 12 MiB of the reserve.
+ * Failing jobs would otherwise use up the reserve, and the node couldn't commit the deletes that
+ * free it. Deletes, the expiry, trimming and drops of indexes go on until 24 MiB are left, which a
  * compaction and a start need. `dkv reclaim` alternates them with compactions, and each of its
- * rounds may rewrite the whole file. An automatic compaction would discard history that nobody gave
- * up, and a reserve for the delete of all keys would be larger than the data.
+ * rounds may rewrite the whole file. A full disk starts no compaction by itself, because that would
+ * discard history that nobody gave up. And the reserve can't cover the delete of all keys at once,
+ * because it would be larger than the data.
  *
  * A replica can't refuse an entry that doesn't fit. So log entries say how much one revision may
  * delete, and whether the disks or the quota are full. The store then keeps only the beginning of a
@@ -79,8 +80,10 @@ export const ROOM_BYTES = {
 } as const;
 
 /**
- * The disk space for each byte that a delete counts as. Each group's file grows, but only the one
- * large entry and its merges are in a write-ahead log.
+ * The bytes of disk space that a delete needs for each byte of its size, in the SQLite file and in
+ * the write-ahead log. The files of all groups may grow. But the write-ahead log counts only once,
+ * for one large entry and its merges of the key index, because a node applies one such entry at a
+ * time (`large_entries.ts`).
  */
 const DELETE_FACTORS = { file: 2, wal: 4 } as const;
 

@@ -1,7 +1,7 @@
 /**
- * Copies everything but the key index (`page_table.ts`) from a damaged SQLite file into a new file.
- * Deleting the index in place would fail if the damage has hit SQLite's own structure of that
- * table.
+ * Copies everything but the key index (`page_table.ts`) from a damaged SQLite file into a new file,
+ * in which a backup of stopped nodes rebuilds the index (`../backup/stopped_node.ts`). Deleting the
+ * index in place would fail if the damage has hit SQLite's own structure of that table.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
- * Finds the damaged files that a node has set aside. Such a file takes as much space as its replica
- * until an operator deletes it, so the status and the metrics report the file for that long.
+ * Finds the damaged files that a node has set aside, by renaming them to `*.damaged`
+ * (`DataDirectory.setAside`). Such a file takes as much space as its replica until an operator
+ * deletes it, so the status and the metrics report the file for that long.
  *
  * @module
  */

@@ -1,8 +1,8 @@
 /**
  * Copies and verifies the SQLite files of a node in workers, and removes the files of snapshots.
  *
- * `VACUUM INTO` would make smaller files, but it attaches a database, which Deno forbids without
- * `--allow-all`.
+ * The workers (`snapshot_worker.ts`) copy with SQLite's backup API. `VACUUM INTO` would make
+ * smaller files, but it attaches a database, which Deno forbids without `--allow-all`.
  *
  * @module
  */

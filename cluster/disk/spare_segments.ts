@@ -3,6 +3,10 @@
  * extending, reusing and deleting. A chore never touches a segment that gets frames, so its syncs
  * can run in the background.
  *
+ * A _spare_ is a segment for future frames. The _reserve_ here is the space that the journal
+ * allocates in advance, so that it can write on a full disk. A new _salt_ makes all frames of a
+ * segment invalid (`journal_salt.ts`).
+ *
  * ```text
  *   create   make the file, sync the folder, write the salt, sync the file
  *   extend   append zeros, sync the file

@@ -46,7 +46,9 @@ const BUFFER_BYTES_MAX = 1024 * 1024;
  */
 const FLUSH_VERSIONS = 16;
 const FLUSH_BYTES = 2000;
+/** The most blocks that one query fetches. */
 const PAGE_BLOCKS_MAX = 128;
+/** A block with more bytes of values than this isn't kept as `#previousBlock`. */
 const PREVIOUS_BYTES_MAX = 16 * 1024;
 /** Values from this many blocks are copied if the blocks have little else that the reader wants. */
 const SCATTERED_BLOCKS_MIN = 4;

@@ -1,13 +1,14 @@
 /**
- * Limits a worker to a share of the time. Unlike a fixed number of bytes per second, a share suits
- * every disk, and the worker slows down when the machine is busy.
+ * Limits the worker that regularly verifies a SQLite file (`snapshot_worker.ts`) to a share of the
+ * time. Unlike a fixed number of bytes per second, a share suits every disk, and the worker slows
+ * down when the machine is busy.
  *
  * @module
  */
 
 import { VERIFY_PERCENT } from "../../base/resources/scheduler.ts";
 
-/** A step seems very long if the whole process was suspended meanwhile. */
+/** The longest pause. A step seems very long if the whole process was suspended meanwhile. */
 const PAUSE_MS_MAX = 30_000;
 
 /** Memory that two threads share: 0 at first, and 1 once the work is cancelled. */
