@@ -1,6 +1,7 @@
 /**
  * Measures how far each kind of a replica's background work is behind. All of this work goes in
- * bounded steps. Without the measurement, nothing would show that the steps don't keep up.
+ * bounded steps. The node's metrics report the lags. Without them, nothing would show that the
+ * steps don't keep up.
  *
  * Work with deadlines is behind by the wait of its oldest due item. Other work is behind by the
  * time since it last had nothing left to do.

@@ -7,6 +7,9 @@
  *   each replica   compactRevision ──▶ RowRemoval, a few rows per step ──▶ physicalRevision
  * ```
  *
+ * Revisions before `compactRevision` can't be read any more. `physicalRevision` says how far this
+ * replica's removal goes, and `physicalPosition` is above 0 while that removal is unfinished.
+ *
  * Rows are removed block by block, oldest first, once enough of them have gathered. Removing each
  * version by itself would rewrite its block each time, and halve the speed of a cluster.
  *

@@ -26,7 +26,10 @@ export interface DetoursOptions {
   readonly core: Pick<ReplicaStatus, "role" | "leader">;
   readonly settings: Pick<Settings, "electionTicksMin">;
   readonly outputs: Pick<GroupOutputs, "isReachable" | "log">;
-  /** Ends the writes, reads and impatient watches, so that their clients call again. */
+  /**
+   * Ends the writes, the reads, and the watches that don't wait for a leader, so that their clients
+   * call again.
+   */
   readonly endRequests: (error: DkvError) => void;
 }
 

@@ -71,7 +71,8 @@ export interface GroupOutputs {
   /** True if this node is connected to the node of a member. */
   isReachable(member: MemberId): boolean;
   /**
-   * Called before a quiescent replica is used. If its node has stopped its ticks, they must resume.
+   * Called before an idle replica (`quiescence.ts`) is used. If its node has stopped its ticks,
+   * they must resume.
    */
   rouse?(): void;
   /** Called when users or roles may have changed. Only `default` has any. */
@@ -89,7 +90,10 @@ export interface GroupOutputs {
   isSplitFinished(child: string): boolean;
   /** True if this replica has failed the check of its key index, and another replica has passed. */
   hasPassedPeer?(): boolean;
-  /** A copy of this replica needs the log entries after this index; Infinity without a copy. */
+  /**
+   * The copy of this replica from which a split makes its child (`../split/standby.ts`) needs the
+   * log entries after this index; Infinity without a copy.
+   */
   standbyIndex(): Index;
   /** Reports a message that no correct replica sends, and that the group has therefore ignored. */
   refused(message: Message, reason: string): void;
@@ -147,7 +151,10 @@ export interface GroupOptions {
   initialShard?: InitialShard | undefined;
   /** How much one step of applying an entry may do. Default: `STEP_LIMITS`. */
   stepLimits?: StepLimits | undefined;
-  /** The line that the groups of a node share. Default: a line for this group alone. */
+  /**
+   * Makes the large entries of all groups of a node take turns. Default: an object for this group
+   * alone.
+   */
   largeEntries?: LargeEntries;
   /** Overrides the limits of the Raft core. */
   raft?: Partial<ReplicaOptions>;

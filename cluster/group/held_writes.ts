@@ -1,7 +1,8 @@
 /**
- * Writes that wait outside the log for the expiry (`store/deletes/expiry.ts`), where they delay no
- * other write: a write whose range has many expired keys, and the revoke of a lease that still has
- * keys.
+ * Writes that wait until the store has deleted expired keys, which it does in batches
+ * (`store/deletes/expiry.ts`). They wait on their node, outside the log, where they delay no other
+ * write. `proposals.ts` holds two kinds: a write whose range has many expired keys is proposed
+ * again afterwards, and the revoke of a lease that still has keys gets its result afterwards.
  *
  * @module
  */

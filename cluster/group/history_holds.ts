@@ -1,14 +1,16 @@
 /**
- * Holds delay the automatic compaction for work that has begun, such as a revert or a long list.
- * Its client renews each hold (`client/keys/history_hold.ts`), so holds need no place in the log.
+ * Holds delay the automatic compaction for work that has begun, such as a long list, or a revert,
+ * which gives keys the values of an earlier revision. The work's client renews each hold
+ * (`client/keys/history_hold.ts`), so holds need no place in the log.
  *
  * Only the leader's holds count. But the replica that gets a hold tells all other replicas, since
  * any of them may be the next leader. All times here are log times, so no hold lapses while the
  * group has no leader.
  *
- * A new leader waits for one renewal before it compacts. Only a revert waits for a log entry, to
- * learn before its first write whether a compaction was faster. The hold of a stale read goes to
- * all nodes, since the read stays at its node even if that node is cut off
+ * A new leader may have missed a hold, so it compacts only after each client has had to renew once.
+ * A compaction may already be in the log when a hold arrives. Only a revert rules that out before
+ * its first write, by waiting for a new log entry (`service/grpc/history.ts`). The hold of a stale
+ * read goes to all nodes, since the read stays at its node even if that node is cut off
  * (`client/transport/node_affinity.ts`).
  *
  * Backups and single responses use _pins_ instead. They read the rows of one replica, and a full

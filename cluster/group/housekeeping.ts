@@ -28,7 +28,10 @@ import type { Jobs } from "./jobs.ts";
 import type { LogClock } from "./log_clock.ts";
 import { LogRetention } from "./log_retention.ts";
 
-/** A replica has spare time after a period of this many ticks with fewer new versions. */
+/**
+ * A replica has spare time after a period of this many ticks with fewer than this many new
+ * versions.
+ */
 const QUIET_PERIOD = { ticks: 20, versions: 1000 } as const;
 
 export interface HousekeepingOptions {
@@ -143,8 +146,8 @@ export class Housekeeping {
   }
 
   /**
-   * Shortens the timeline and the message log, and deletes one tick's share of the compacted rows
-   * if they are due.
+   * Shortens the timeline and the message log (`../disk/message_log.ts`), and deletes one tick's
+   * share of the compacted rows if they are due.
    */
   removeRows(): void {
     const { disk, jobs, logClock, outputs, store } = this.#options;
@@ -159,10 +162,12 @@ export class Housekeeping {
     let stepsLeft = rowRemoval.stepsInTick(store());
     jobs.run("removeRows", () => {
       const isDiskFull = outputs.diskRoom().is("full");
+      // While a reader holds up SQLite's checkpoints, each commit would take more of the full disk.
       if (isDiskFull && disk.rows.commits.isWalPinned) return false;
       if (isDiskFull && disk.isCommitOverdue) disk.makeSpace();
       // Too many changes of the rows are uncommitted. A later tick continues after the commit.
       if (disk.rows.commits.isOverdue) return false;
+      // Within a paused entry, nothing can be committed, and removed rows add to the entry's size.
       if (
         disk.isInEntry &&
         disk.rows.commits.entryBytes >= LIMITS.largeEntryBytes / 2
@@ -189,6 +194,7 @@ export class Housekeeping {
   /** True if the disk is full, or if its space is scarce and an operator has compacted. */
   get #isSpaceAwaited(): boolean {
     const { disk: { storeState }, outputs } = this.#options;
+    // `watchableRevision` is the revision of the last compaction that wasn't automatic.
     const isManual = storeState.watchableRevision >= storeState.compactRevision;
     return outputs.diskRoom().is(isManual ? "limited" : "full");
   }

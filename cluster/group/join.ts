@@ -2,6 +2,10 @@
  * How a node joins the cluster: the leader adds it as a learner when it connects. These functions
  * compute the change that the leader then proposes. `voters.ts` decides whether the node votes.
  *
+ * An _invitation_ is a placeholder member for a node that an operator has added, until that node
+ * connects (`../peer/identity.ts`). A _place_ is the address of a member in the configuration. A
+ * _held_ learner isn't promoted automatically.
+ *
  * @module
  */
 

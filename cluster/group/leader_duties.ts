@@ -97,7 +97,7 @@ export class LeaderDuties {
 
   /**
    * True if the passing of time or a series of steps calls for an entry, or new rules of time zones
-   * or overdue schedules may do so. A quiescent group must then wake up.
+   * or overdue schedules may do so. An idle group (`quiescence.ts`) must then wake up.
    */
   get isEntryDue(): boolean {
     const { clock, planner, series, startRevision, store } = this.#options;
@@ -172,7 +172,10 @@ export class LeaderDuties {
     });
   }
 
-  /** The oldest revision that may be held. Until each client has had to renew, that is any. */
+  /**
+   * The oldest revision that may be held; Infinity if no hold counts. It is 0 until each client has
+   * had to renew its hold, because a new leader may not know all holds before.
+   */
   #heldRevision(): number {
     const { core, holds, logClock: { timeMs }, store } = this.#options;
     if (store().state.appliedTerm === core.term) {
@@ -197,8 +200,9 @@ export class LeaderDuties {
   }
 
   /**
-   * Only a log entry ends sessions, up to a limit. Without entries, an idle shard would keep
-   * their results for ever, also the values of an erased tenant.
+   * True if sessions have waited too long for an entry that ends them. Only a log entry ends
+   * sessions, and each entry only a limited number. Without entries, an idle shard would keep the
+   * sessions' results for ever, also the values of an erased tenant.
    */
   get #hasStaleSessions(): boolean {
     const { logClock } = this.#options;

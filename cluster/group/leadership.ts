@@ -15,9 +15,10 @@
  * A disk counts as unfit for a while after it was full. While all disks fill, each has room for
  * seconds at a time, and the leader would otherwise change every few seconds.
  *
- * Beside other databases, a leader refuses the steps of a restore while a voter is near the limit
- * of its disk or memory. A check in advance can't replace that: a backup's size says little about
- * the space that it will take.
+ * If the cluster has other databases than the restored ones, a leader refuses the steps of a
+ * restore while a voter lacks _headroom_, which means that it is near the limit of its disk or
+ * memory. A check in advance can't replace that: a backup's size says little about the space that
+ * it will take.
  *
  * @module
  */
@@ -173,7 +174,10 @@ export class Leadership {
     return outputs.unfitReason(this.#options.core.role);
   }
 
-  /** True if a sync of the log is overdue. A leader must also have been overtaken by a majority. */
+  /**
+   * True if a sync of the log is overdue. On a leader, the other replicas must also have committed
+   * entries that its own disk hasn't synced.
+   */
   get #isStalled(): boolean {
     const { core, syncs, settings: { electionTicksMin } } = this.#options;
     if (core.role !== "leader") return this.#ticks < this.#stalledUntilTick;

@@ -1,6 +1,9 @@
 /**
  * Keeps log entries for the members that a snapshot was made for, until they have caught up.
  *
+ * A _hold_ here keeps log entries for one such member, and is unrelated to the holds of the
+ * history. `housekeeping.ts` asks this module how much of the log to drop.
+ *
  * Usually, only the newest applied entries stay in the log: at most `catchUpEntries`, and at most
  * `catchUpBytesMax`. Sending a snapshot may take longer than writing that many entries. The entries
  * after the snapshot would then be gone by the time it is installed, and the member would need one
@@ -41,7 +44,8 @@ const TIGHT_BYTES = 1024 * 1024;
 /**
  * On a nearly full disk, a leader still keeps up to this many bytes for followers that respond but
  * lag. They would otherwise need a snapshot, for which the disks have no space. A replica keeps as
- * many bytes for a copy, whose own file may be the reason why the disk is nearly full.
+ * many bytes while it is copied for a snapshot or a split. The file of that copy may be the reason
+ * why the disk is nearly full.
  */
 const TIGHT_LAG_BYTES_MAX = 16 * 1024 * 1024;
 

@@ -1,6 +1,7 @@
 /**
  * A linearizable read in one round trip: the client reads at the leader, and asks a follower, the
- * _witness_, for its term at the same time.
+ * _witness_, for its term at the same time. The witness responds with a _statement_: a text with
+ * its term and its leader.
  *
  * ```text
  *   client ── get ───▶ leader ──▶ value, and the statements that would confirm it

@@ -302,7 +302,10 @@ export class Proposals {
     });
   }
 
-  /** A read that follows a revoke must find none of the lease's keys. */
+  /**
+   * Holds back the result of a revoke until all keys of the lease are deleted, because a read that
+   * follows the revoke must find none of them.
+   */
   #settleRevoke(
     { waiter, data, deadlineTick }: Proposal,
     result: ResultOf<"revoked">,

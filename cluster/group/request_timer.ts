@@ -1,6 +1,7 @@
 /**
- * Finds out where a slow request has spent its time. Requests that wait in a queue together also
- * share their log entry or read round, so only the first of them is timed: it takes the longest.
+ * Finds out where a slow request has spent its time, for the line "slow request" in the node's log.
+ * Requests that wait in a queue together also share their log entry or read round, so only the
+ * first of them is timed: it takes the longest.
  *
  * @module
  */

@@ -90,7 +90,8 @@ export class Requests {
 
   /**
    * Proposes a write. `waiter` gets the result when a majority has stored the write and this
-   * replica has applied it. Only with `recheck` may the store send the write back.
+   * replica has applied it. Only with `recheck` may the store send the write back, for a new check
+   * of the quota and the memory (`store/budgets/command_budget.ts`).
    *
    * @throws {DkvError} REQUEST_TOO_LARGE, OVERLOADED, SHUTTING_DOWN; NO_LEADER with wrong data
    */

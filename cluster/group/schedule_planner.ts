@@ -1,6 +1,8 @@
 /**
  * The leader's work for cron schedules: it computes when each runs next, and proposes that time.
- * Only the leader computes it, because nodes may have different rules for a time zone.
+ * Only the leader computes it, because nodes may have different rules for a time zone. In this
+ * module, a _zone_ is always a time zone. Each schedule has a _timer_: a key whose deadline is the
+ * next occurrence (`store/queues/schedules.ts`).
  *
  * The leader works in steps of a few milliseconds, and takes the oldest timers first. One step is
  * in the log at a time, and the next step follows at once. So only the speed of the nodes limits
@@ -69,8 +71,8 @@ interface Review {
 }
 
 /**
- * Visits the timers of a pass that fit into one step. `visit` returns true if a timer was one of
- * the `slowItems`. Returns true if the pass has ended.
+ * Visits the timers of a pass that fit into one step. A null in the pass marks the end of a queue.
+ * `visit` returns true if a timer was one of the `slowItems`. Returns true if the pass has ended.
  */
 function visitStep(
   pass: Iterator<CronTimer | null>,
@@ -112,8 +114,8 @@ export class SchedulePlanner {
   }
 
   /**
-   * True if a review is due or running, or if schedules may be overdue. Both need ticks, so a
-   * quiescent group must wake up.
+   * True if a review is due or running, or if schedules may be overdue. Both need ticks, so an idle
+   * group (`quiescence.ts`) must wake up.
    */
   get isReviewing(): boolean {
     return !this.#options.store().restore.isLoading &&

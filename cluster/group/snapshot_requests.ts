@@ -32,7 +32,7 @@ export class SnapshotRequests {
 
   /**
    * Waits for a commit of the rows, since a snapshot is a copy of the committed rows. Calls `done`
-   * with their index, or with null if a split forbids a snapshot.
+   * with their index, or with null if a split forbids a snapshot (`Housekeeping.hasDroppedSplit`).
    */
   prepare(done: (index: Index | null) => void): void {
     const { disk, housekeeping } = this.#options;

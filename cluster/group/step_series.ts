@@ -48,7 +48,9 @@ export class StepSeries {
     this.#throttle = throttle;
   }
 
-  /** True if a step would have something to do. A quiescent group must then wake up. */
+  /**
+   * True if a step would have something to do. An idle group (`quiescence.ts`) must then wake up.
+   */
   get isDue(): boolean {
     return this.#nextStep() !== null;
   }

@@ -1,7 +1,9 @@
 /**
- * One log entry runs only some of the timers of queues that are due, and deletes only one batch of
- * expired keys. The leader lets further entries follow at once, until nothing is left. With one
- * entry in each tick, schedules would lose occurrences while the node is idle.
+ * The leader's work when many things are due at once: timers of queues, such as the next
+ * occurrences of schedules, or the ends of TTLs. One log entry runs only some of the due timers,
+ * and deletes only one batch of expired keys. So the leader lets further entries follow at once
+ * (`step_series.ts`), until nothing is left. Otherwise, a group without writes would get only one
+ * entry in each tick, and its schedules would lose occurrences.
  *
  * @module
  */

@@ -41,6 +41,7 @@ export function majorityWallMs(
 ): number | null {
   if (!hasQuorum(configuration, (id) => wallMsOf(id) !== null)) return null;
   const isAlone = configuration.voters.length === 1;
+  // `committedIndex` finds the highest value that a majority has reached, here a time.
   const wallMs = committedIndex(
     configuration,
     (id) => wallMsOf(id, isAlone) ?? reachedMs,
