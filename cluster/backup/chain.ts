@@ -311,7 +311,7 @@ export class Chain {
     }
   }
 
-  /** Returns those of the leases to which no key is attached at `stop`. */
+  /** Returns the given leases to which no key is attached at `stop`. */
   async #withoutKeys(leases: Set<bigint>, stop: Stop): Promise<Set<bigint>> {
     if (leases.size === 0) return leases;
     const attached = new Map<string, bigint>();
