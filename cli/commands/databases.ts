@@ -1,6 +1,9 @@
 /**
  * The command `database`: creates, lists, splits, changes, empties and deletes databases.
  *
+ * A _draining_ node is one from which the cluster moves the replicas away (`dkv member drain`).
+ * `dkv status` and `dkv member` also use the functions that this module exports.
+ *
  * @module
  */
 
@@ -146,7 +149,8 @@ function create({ databases }: Client, name: string, cli: Cli) {
 async function setReplicas({ databases }: Client, name: string, cli: Cli) {
   const { replicas } = cli.flags;
   if (replicas === undefined) throw new UsageError("replicas needs --replicas");
-  // After the change, a failure of this call would look like a failure of the change.
+  // The list for the warnings is read first. After the change, a failure to read it would look like
+  // a failure of the change.
   const list = await databases.list();
   await databases.setReplicas(name, replicas);
   for (const warning of replicaWarningsOf({ name, replicas }, list)) {
@@ -299,7 +303,10 @@ function databaseTable(databases: readonly DatabaseInfo[]): string[] {
   return table(headings.split(" "), rows);
 }
 
-/** A shard without a majority may count as empty, which would look like a loss of data. */
+/**
+ * The figure, or `?` if a shard has no majority. Such a shard may count as empty, which would look
+ * like a loss of data.
+ */
 function ifKnown(
   shards: DatabaseInfo["shards"],
   figure: string | number,

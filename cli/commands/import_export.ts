@@ -33,7 +33,10 @@ const { json: _, ...EXPORT_FLAGS } = PATIENT_FLAGS;
 
 // ------------------------------------------------------------------ export
 
-/** Discards an export without records, which a misspelled prefix would put over a good file. */
+/**
+ * Thrown to discard an export without records. After a misspelled prefix, that export would
+ * otherwise replace a good file.
+ */
 class EmptyExportError extends Error {}
 
 export const exporting = command({

@@ -1,6 +1,10 @@
 /**
  * The commands for leases, locks and elections.
  *
+ * A lock and an election are the same thing in the store: a list of candidates, each with a lease,
+ * whose first candidate holds the lock or leads. Its _fencing token_ is a number that is greater
+ * than the tokens of all earlier holders, so that other systems can refuse a former holder.
+ *
  * @module
  */
 

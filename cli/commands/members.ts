@@ -2,6 +2,8 @@
  * The command `member`: lists, adds, drains, removes and replaces the nodes of a running cluster.
  * The cluster stores the result of every step, so an interrupted command can be repeated.
  *
+ * To _drain_ a node is to move its replicas of all databases except `default` to other nodes.
+ *
  * @module
  */
 
@@ -73,6 +75,7 @@ export const member = command({
   flags: FLAGS,
   async run(cli) {
     const [action, words] = cli.action(ACTIONS);
+    // The address is the last argument of `add` and `replace`, and empty for the other actions.
     const address = words[2] || words[1];
     const { addressProblem } = await import("../../base/network/address.ts");
     const problem = address && addressProblem(address);
@@ -151,6 +154,7 @@ async function add(context: Context, [nodeId, address]: ActionWords) {
     return await context.cli.printNow({ nodeId, address }, text);
   }
   await introduce(context, { nodeId, address, isNew: true });
+  // The warning is for a cluster that had only one node.
   const [first, ...others] = members.filter((member) => member !== known);
   if (first === undefined || others.length > 0) return;
   note(

@@ -1,6 +1,10 @@
 /**
  * The command `queue`: shows queues with their messages, listeners and schedules, and changes them.
  *
+ * A _dead letter_ is a message whose retries have all failed, and a _schedule_ enqueues a message
+ * at regular times. A `Queue` is one queue, and `TenantQueues` is a declaration: the queue of one
+ * name in all tenants, which `--all-tenants` selects.
+ *
  * @module
  */
 
@@ -252,6 +256,7 @@ async function listMessages(cli: Cli, queue: Queue | TenantQueues) {
   for (const state of chosen ? [chosen] : all) {
     let count = 0;
     const newestFirst = state === "completed";
+    // Only a declaration has the method `of`, and it can list only its dead letters.
     const messages = "of" in queue
       ? queue.messages("dead")
       : queue.messages(state, { newestFirst });

@@ -1,5 +1,6 @@
 /**
- * The commands that show the state of the nodes, move the leadership, and finish an upgrade.
+ * The commands `status` and `events`, which show the state of the nodes, `transfer-leader`, and
+ * `upgrade`.
  *
  * Each node verifies its files in regular passes (`cluster/verification/verification.ts`), and the
  * table says when the oldest of the nodes' last passes began.
@@ -309,7 +310,7 @@ function verificationLine(statuses: readonly NodeStatus[]): string[] {
   return [`Last verification of the files: ${formatTime(Math.min(...times))}`];
 }
 
-/** The progress of each copy that a node sends. */
+/** The progress of each copy of a replica that a node sends to a node that is new or far behind. */
 function copyLinesOf({ status }: NodeRow): string[] {
   if (status === undefined) return [];
   const size = (bytes: number) => format(bytes, { binary: true });

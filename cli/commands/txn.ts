@@ -186,7 +186,10 @@ function refuse(why: string): never {
   throw new UsageError(why);
 }
 
-/** Removes the double quotes of a word. Other quotes would silently become part of the word. */
+/**
+ * Removes the double quotes of a word. Refuses other quotes, which would silently become part of
+ * the word.
+ */
 function wordOf(text: string): string {
   if (!/^['‘’‚“”„]/.test(text)) return unquote(text);
   refuse(`${text} begins with a wrong quote; use straight double quotes`);

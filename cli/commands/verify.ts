@@ -1,6 +1,9 @@
 /**
  * `dkv verify`: makes nodes look for damage in their files.
  *
+ * Nodes also do that regularly by themselves (`cluster/verification/verification.ts`). The command
+ * only starts a pass, and doesn't wait for its result.
+ *
  * @module
  */
 
