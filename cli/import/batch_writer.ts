@@ -9,7 +9,8 @@
  *
  * Each batch is imported in one transaction, completely or not at all. A sharded database is an
  * exception: a transaction can't span shard keys, so each record is written on its own. A batch
- * that an index refuses is the other exception (`base/refused_writes.ts`).
+ * that an index refuses is the other exception (`base/refused_writes.ts`). Its refused records are
+ * _postponed_: they are tried again after the last line, which may have freed their unique values.
  *
  * @module
  */
@@ -63,6 +64,7 @@ export class BatchWriter implements AsyncDisposable {
   records = 0;
   readonly #client: Client;
   readonly #source: ImportSource;
+  /** Resolves when the database's quota of requests allows the next transaction. */
   readonly #nextTurn: () => Promise<void>;
   readonly #isSharded: boolean;
   readonly #database: string;
@@ -220,8 +222,9 @@ export class BatchWriter implements AsyncDisposable {
   }
 
   /**
-   * Writes records in one transaction. In a sharded database, they must have one shard key. Records
-   * that exchange unique values do, because values are unique only within one shard key.
+   * Writes records in one transaction. In a sharded database, they must have one shard key.
+   * Postponed records that swap their unique values are written together, and always have the same
+   * shard key, because values are unique only within one shard key.
    */
   async #write(puts: readonly Put[]): Promise<void> {
     await this.#nextTurn();

@@ -1,8 +1,8 @@
 /**
- * Finds out how a CSV file is written, from its header: the first row that isn't empty. With
- * `--key`, the delimiter is the character that gives the header a column of that name. Otherwise,
- * it is the only possible delimiter that occurs in the header. If the header has spaces around its
- * names, the spaces around all cells are padding.
+ * Finds out for `dkv import` how a CSV file is written, from its header: the first row that isn't
+ * empty. With `--key`, the delimiter is the character that gives the header a column of that name.
+ * Otherwise, it is the only possible delimiter that occurs in the header. If the header has spaces
+ * around its names, the spaces around all cells are padding.
  *
  * @module
  */
@@ -14,7 +14,7 @@ import { LineError } from "../text_input.ts";
 import { DELIMITERS } from "./flags.ts";
 import { EMPTY_INPUT, NUMBERING_ADVICE } from "./format.ts";
 
-/** What the user has said about the form of a file. */
+/** What the user has said about the form of a file, by the names of the flags in `flags.ts`. */
 export interface CsvForm {
   readonly key?: string | undefined;
   readonly delimiter?: keyof typeof DELIMITERS | undefined;
@@ -46,10 +46,15 @@ const OPTIONS = {
   relax_quotes: true,
   max_record_size: LIMITS.commandBytesMax,
 } satisfies Options;
-/** A name in which no other delimiter can hide. */
+/**
+ * A header of one such name is surely one column: it has no character that could be a delimiter.
+ */
 const PLAIN_NAME = /^[\p{L}\p{N}_.-]+$/u;
 
-/** The names of the columns, from the cells of the header. An empty name stands for none. */
+/**
+ * The names of the columns, from the cells of the header. A column without a name gets the empty
+ * string, except the first, which gets {@linkcode ROW_NAME}.
+ */
 export function namesOf(cells: readonly (string | null)[]): string[] {
   return cells.map((cell, at) =>
     cell || (at === 0 && !cells.includes(ROW_NAME) ? ROW_NAME : "")
@@ -84,7 +89,8 @@ function delimiterForKey(
     header: (options: Options) => readonly string[];
   },
 ): string[] {
-  // With tabs, the header `user,team` would be one column, and `--key user,team` would name it.
+  // If any delimiter divides the header, only such a delimiter counts. With tabs, the header
+  // `user,team` would be one column, and `--key user,team` would name it.
   const isDivided = header({ delimiter: all }).length > 1;
   return all.filter((delimiter) => {
     const names = header({ delimiter });
@@ -92,7 +98,10 @@ function delimiterForKey(
   }).slice(0, 1);
 }
 
-/** The delimiters of a file without a key; none if the header leaves a doubt. */
+/**
+ * The delimiters of a file without `--key`: the only one that divides the header, or all of them
+ * for a single column. None if the header is ambiguous.
+ */
 function delimitersWithoutKey(
   all: string[],
   header: (options: Options) => readonly string[],

@@ -31,9 +31,15 @@ import {
 
 export type CsvOptions = KeyRule & RowOptions & TypeOptions;
 
-/** Each record repeats the header, so a small piece of a file can make very many bytes. */
+/**
+ * The records are yielded as soon as they have this size. Each record repeats the names of the
+ * header, so a small piece of a file can make very many bytes.
+ */
 const BATCH_BYTES = MIB;
-/** Marks the places of the cells in the JSON of a record. JSON has it only as an escape. */
+/**
+ * Marks the places of the cells while a {@linkcode Template} is made. No name can be mistaken for
+ * it, because JSON writes this character as an escape.
+ */
 const MARK = "\0";
 const TOTALS = /^(grand )?(totals?|sum):?$/i;
 
@@ -89,7 +95,11 @@ class Table {
   /** The position of the column of the key; -1 if the rows are numbered. */
   readonly #keyAt: number;
   readonly #template: Template;
-  /** For a row without a name, as in a spreadsheet whose table begins in the second column. */
+  /**
+   * A first column without a name becomes the field {@linkcode ROW_NAME}. This template leaves that
+   * field out, for a row whose first cell is empty, as in a spreadsheet whose table begins in the
+   * second column.
+   */
   readonly #templateWithoutRowName: Template | undefined;
 
   constructor(
@@ -175,7 +185,10 @@ class Table {
   }
 }
 
-/** The JSON of a record, as texts and the positions of the cells between them. */
+/**
+ * The JSON of a record, as texts and the positions of the cells between them. It is made once from
+ * the header, so that a row only has to fill in its cells.
+ */
 type Template = readonly (string | number)[];
 
 function templateOf(names: readonly string[]): Template {

@@ -1,5 +1,7 @@
 /**
- * Splits a CSV file (RFC 4180) into rows, with csv-parse.
+ * Splits a CSV file (RFC 4180) into rows for `csv_records.ts`, with the package csv-parse. This
+ * module adds the exact line of each row, for errors and for resuming an import, and refuses
+ * misplaced quotes that the lenient options of csv-parse would accept.
  *
  * @module
  */
@@ -123,7 +125,9 @@ class RowParser {
     return 1 + this.#earlierLines + this.#parser.info.empty_lines;
   }
 
-  /** The option `to_line` would use the count of csv-parse. */
+  /**
+   * True after `--last-line`. The option `to_line` of csv-parse would use its wrong count of lines.
+   */
   get #isPastEnd(): boolean {
     return this.#line > this.#lastLine;
   }
@@ -133,19 +137,21 @@ class RowParser {
     if (index >= CELLS_MAX) {
       throw new CommandError(`the row has more than ${CELLS_MAX} cells`);
     }
-    // `from_line` has counted the empty lines of a title already.
+    // `#earlierLines` began with all lines above the header. csv-parse counts the empty ones among
+    // them, too, so they are taken out once, at the first cell.
     if (this.#cellStartBytes === 0 && this.#dialect.from_line > 1) {
       this.#earlierLines -= empty_lines;
     }
+    // The length of this cell in the file, with its quotes.
     const writtenBytes = bytes - this.#cellStartBytes -
       "\r\n".length * (empty_lines - this.#emptyLines);
     this.#emptyLines = empty_lines;
     this.#cellStartBytes = bytes + 1;
     this.#isCellWritten = quoting || text.trim() !== "";
     if (quoting) {
-      // `relax_quotes` also accepts text after a closing quote, and puts the opening quote back.
-      // A forgotten quote would then join two rows. Such a cell lacks four quotes of its proper
-      // form.
+      // `relax_quotes` also accepts text after a closing quote, and puts the opening quote back. A
+      // forgotten quote would then join two rows. Such a cell is recognized by its length: in the
+      // file, it is at least four quotes shorter than its text would be if it were properly quoted.
       const isBroken = text.startsWith('"') &&
         writtenBytes + 4 <=
           Buffer.byteLength(`"${text.replaceAll('"', '""')}"`);

@@ -5,6 +5,9 @@
  * A line with any other field is refused. Other stores also write `key` and `value`, but their
  * further fields say that the value is base64, or that the key expires.
  *
+ * The first and the last line of an export are its _frame_. They have the revision of the cluster,
+ * and the last line has a checksum.
+ *
  * @module
  */
 

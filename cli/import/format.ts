@@ -1,6 +1,6 @@
 /**
- * What an import needs from each kind of file: `export_lines.ts`, `json_records.ts` and
- * `csv_records.ts`.
+ * The {@linkcode Format} through which `dkv import` reads a file, and the helpers that its three
+ * implementations share: `export_lines.ts`, `json_records.ts` and `csv_records.ts`.
  *
  * @module
  */
@@ -23,7 +23,7 @@ export interface Place {
 /** A key with its value. */
 export interface ImportedRecord extends KeyValueRecord, Place {}
 
-/** The mistake of a record. */
+/** The error for an invalid record, which names its place. */
 export function errorAt({ line, ordinal }: Place, cause: string): LineError {
   return new LineError(line, ordinal ? `${cause} (record ${ordinal})` : cause);
 }

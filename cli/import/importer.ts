@@ -59,6 +59,8 @@ export async function runImport(cli: ImportInvocation): Promise<number> {
     // second.
     if (++signals > 1 && !cli.shell) Deno.exit(exitCodeOf(signal));
   });
+  // True until the first record is about to be written. An error before that needs no hint on how
+  // to resume.
   let isFirst = true;
   try {
     await using client = await connect(cli, { ...PATIENT, stop });
@@ -194,9 +196,10 @@ function targetOf(
 }
 
 /**
- * Makes an unused database continue after the revisions of the exported cluster. The fencing tokens
- * of locks are revisions. If revisions started again from 1, tokens would recur, and writes of a
- * former holder could be accepted.
+ * Makes an unused database continue after the revisions of the exported cluster. The fencing token
+ * of a lock, by which other systems tell its holder from former holders, is a revision. If
+ * revisions started again from 1, tokens would recur, and writes of a former holder could be
+ * accepted.
  *
  * Raising a revision discards the history before it. So if any shard was ever written, all shards
  * stay as they are: a revert or a watch needs the history of the empty shards, too.

@@ -32,7 +32,10 @@ const LONG_TEXT_PARTS_MAX = 100_000;
 /** The text of one object, or of whatever stands in the place of an object. */
 export interface ObjectText extends Place {
   readonly text: string;
-  /** True for the file's first object, unless it is in an array. It may hold all the records. */
+  /**
+   * True for the file's first object, unless it is in an array. Such an object may be a _wrapper_
+   * around all the records, such as `{"data": […]}`: see `json_wrapper.ts`.
+   */
   readonly mayBeWrapper: boolean;
 }
 
@@ -55,7 +58,8 @@ export async function* readObjects(
 }
 
 /**
- * Ends each line with LF. For bytes that aren't text, it also says how far the splitter has got.
+ * Ends each line with LF. If the file has bytes that aren't text, it adds the number of the current
+ * record to the error.
  */
 async function* withLineFeeds(
   pieces: AsyncIterable<string>,
@@ -72,7 +76,7 @@ async function* withLineFeeds(
   }
 }
 
-/** Calls `run`, and makes its `CommandError` the mistake of an object. */
+/** Calls `run`, and adds the place of the object to its `CommandError`. */
 export function atObject<T>(object: ObjectText, run: () => T): T {
   try {
     return run();
@@ -208,6 +212,7 @@ class Splitter {
       character !== "{" || this.#isInString || this.#lastLine === this.#line
     ) return false;
     const last = this.#last;
+    // In valid JSON, a `{` follows `:`, `[`, or a comma in an array. At depth 1, no array is open.
     return last !== ":" && last !== "[" && (last !== "," || this.#depth === 1);
   }
 

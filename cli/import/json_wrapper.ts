@@ -1,5 +1,7 @@
 /**
- * JSON whose records are an array inside an object, as web APIs answer: `{"data": […], "next": 2}`.
+ * Reads JSON whose records are an array inside an object, the _wrapper_, as web APIs answer:
+ * `{"data": […], "next": 2}`. `json_objects.ts` uses it for `dkv import --array`, and to suggest
+ * that flag in an error.
  *
  * @module
  */

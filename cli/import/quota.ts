@@ -19,7 +19,10 @@ export interface TotalQuota {
   readonly requestsPerSecond: number;
 }
 
-/** Counts the shards that the database may still add by itself, because each brings more room. */
+/**
+ * The limits of keys and bytes apply to each shard, so they are multiplied by the number of shards.
+ * That includes the shards that the database may still add by itself.
+ */
 export async function totalQuotaOf(
   client: Client,
   { database }: NodeStatus,

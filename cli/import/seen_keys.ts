@@ -1,6 +1,7 @@
 /**
- * The keys of all records of an import, for the checks that concern the whole file. SQLite keeps
- * them in a temporary file without a name, so the memory of the import doesn't grow with the table.
+ * The keys of all records of an import, for the checks of `first_pass.ts` that concern the whole
+ * file: repeated keys, and the quota. SQLite keeps them in a temporary file without a name, so the
+ * memory of the import doesn't grow with the table.
  *
  * @module
  */
@@ -12,12 +13,15 @@ import { LineError } from "../text_input.ts";
 import { errorAt, type ImportedRecord, NUMBERING_ADVICE } from "./format.ts";
 import type { TotalQuota } from "./quota.ts";
 
-/** The first two records of a key. */
+/** Selects the first two records of a key that occurs more than once. */
 const REPEATED_KEY = `
   SELECT key, line, ordinal FROM keys
   WHERE key = (SELECT key FROM keys GROUP BY key HAVING count(*) > 1 LIMIT 1)
   ORDER BY rowid LIMIT 2`;
-/** Only the last line of a key counts. Beside `max`, SQLite takes `bytes` from the same row. */
+/**
+ * Selects the line at which the records first exceed the quota. Only the last line of a key counts.
+ * Beside `max`, SQLite takes `bytes` from the same row.
+ */
 const FIRST_BEYOND_QUOTA = `
   SELECT line, keys FROM (
     SELECT line, count(*) OVER earlier AS keys, sum(bytes) OVER earlier AS total
@@ -58,7 +62,8 @@ export class SeenKeys implements Disposable {
   }
 
   /**
-   * Leaves out what the database has already, because the records may replace it.
+   * Compares the records with the quota. It ignores the keys that the database has already, because
+   * the records may replace them.
    *
    * @throws {LineError} if the records wouldn't even fit into an empty database.
    */

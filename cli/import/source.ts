@@ -45,8 +45,8 @@ export class ImportSource {
   /** All lines up to this line are imported; 0 if none are. */
   doneLine = 0;
   /**
-   * The records of all lines up to this line have been taken. A line can have several records, so
-   * it only counts once a record of a later line comes.
+   * The records of all lines up to this line have been passed to `take`, but may not be written
+   * yet. A line can have several records, so it only counts once a record of a later line comes.
    */
   takenLine = 0;
   /** The revision of the exported cluster; 0 if the lines read so far don't contain it. */

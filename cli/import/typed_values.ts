@@ -55,7 +55,8 @@ const BOOLEANS: ReadonlyMap<string, string> = new Map([
 /**
  * The converter of each field that an option names.
  *
- * @param file `names` has known fields, whose commas don't separate names.
+ * @param file `names` has the file's known fields. An option that equals one of them is one name,
+ *   even if it has a comma.
  * @throws {CommandError} if two options name one field.
  */
 export function convertersOf(
