@@ -1,6 +1,7 @@
 /**
- * Lets a launcher replace itself with a program, instead of keeping its memory only to wait.
- * Deno has no execve(2), so the shell script `exec.sh` starts the program instead:
+ * Lets a launcher replace itself with a program, so that the launcher doesn't stay in memory only
+ * to wait for a child. Deno has no execve(2), so the shell script `exec.sh` starts the program
+ * instead:
  *
  * ```text
  *   process 1   sh exec.sh ──┬──────────────▲── exec ──▶ the program
@@ -8,7 +9,7 @@
  * ```
  *
  * The program has the process id that the user has started, so nobody needs to forward its signals
- * or its exit code. This module also runs on Node.
+ * or its exit code. This module also runs on Node.js, in the command of the npm package.
  *
  * The price: `deno task node` and the npm package's `dkv node` need `sh`.
  *

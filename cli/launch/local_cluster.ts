@@ -1,7 +1,7 @@
 /**
- * Lets a cluster on one machine have more nodes, or fewer, than its configuration file lists. Each
- * start can add nodes. They get the next free ports, and keep them: `nodes.json` in the data
- * directory lists all nodes.
+ * Lets `dkv cluster --nodes N` run more nodes on one machine, or fewer, than its configuration file
+ * lists. Each start can add nodes. They get the next free ports, and keep them: `nodes.json` in the
+ * data directory lists all nodes.
  *
  * ```text
  *   config/nodes.json   node1 node2 node3

@@ -1,12 +1,12 @@
 /**
  * The flags and environment variables with which a _wrapper_ starts a node. A wrapper is a process
  * that runs dkv as its child, such as the launcher or the command of the npm package. That command
- * runs on Node, so this module imports no code.
+ * runs on Node.js, so this module imports no code.
  *
  * Launchers run with a node's flags for V8, too. Deno caches one compiled form of each module, and
  * V8 refuses that form under other flags, so both would compile their common modules again at every
- * start. The tasks read the flags from `v8_flags.txt`, because with `--env-file`, an operator's own
- * `DENO_V8_FLAGS` would replace them.
+ * start. The tasks of `deno.json` read the flags from `v8_flags.txt`, because with `--env-file`, an
+ * operator's own `DENO_V8_FLAGS` would replace them.
  *
  * @module
  */

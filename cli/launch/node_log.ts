@@ -1,6 +1,7 @@
 /**
- * Standard error of a process that runs a node. Nothing in such a process may wait for standard
- * error or fail with it, not even the report of a crash.
+ * Writes the log of a node's process to standard error, and reports uncaught errors there. A full
+ * or closed standard error must neither block nor crash the node, not even during the report of a
+ * crash.
  *
  * @module
  */
@@ -37,7 +38,10 @@ export class NodeLog implements AsyncDisposable {
     }
   }
 
-  /** Deno's own report would lose the waiting lines, and at a full pipe, would never exit. */
+  /**
+   * Takes the place of Deno's own report of an uncaught error. That report would lose the log lines
+   * that still wait, and at a full pipe, would never exit.
+   */
   readonly #onUncaught = (event: ErrorEvent | PromiseRejectionEvent): void => {
     event.preventDefault();
     if (this.crashed.aborted) return;

@@ -16,8 +16,8 @@ const INIT_PID = 1;
 const DENO_TASK = "0";
 
 /**
- * If a wrapper has started this process, sends it SIGTERM as soon as the wrapper has exited. Under
- * a wrapper that ignores Ctrl-Z, this process ignores it, too.
+ * If a wrapper has started this process, the process sends SIGTERM to itself as soon as the wrapper
+ * has exited. Under a wrapper that ignores Ctrl-Z, this process ignores it, too.
  */
 export function stopWithParent(): void {
   const wrapper = readVariable(PARENT_VARIABLE);

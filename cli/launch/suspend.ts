@@ -1,7 +1,7 @@
 /**
  * Keeps Ctrl-Z from freezing a terminal. `deno task` of Deno 2.9.3 catches SIGTSTP and keeps
  * running, so the shell shows no prompt. If the task's program were suspended, it couldn't react to
- * Ctrl-C either.
+ * Ctrl-C either. So `parent.ts` makes such a program ignore Ctrl-Z.
  *
  * @module
  */
