@@ -1,5 +1,5 @@
 /**
- * Splits the command line.
+ * Splits the command line of `dkv` into its command, words and flags, for `run.ts`.
  *
  * ```text
  *   dkv lock jobs/nightly --ttl 30s -- backup --all

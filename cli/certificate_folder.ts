@@ -7,6 +7,10 @@
  *   data/certs/admin/   ca.crt  client.crt  client.key
  * ```
  *
+ * A change of the certificate authority (CA) has three steps, so that nodes can stay connected:
+ * `renew --ca` adds a new CA, `renew` signs all certificates with it, and `drop-old-ca` removes the
+ * old CA. After each step, the operator copies the folders to the nodes and clients.
+ *
  * @module
  */
 
@@ -374,7 +378,8 @@ export class CertificateFolder {
 
 /**
  * Reads the CA that kubeadm has created for etcd, and the names in the certificates of its clients.
- * These names become root names, so that the clients keep the full access that they have in etcd.
+ * The nodes treat a certificate with one of these _root names_ as the user root, so that the
+ * clients keep the full access that they have in etcd.
  */
 function kubeadmAuthority(pki: string): KeyPair & { rootNames: string[] } {
   const [ca, key] = ["crt", "key"].map((type) =>

@@ -9,7 +9,8 @@ import { ProgressBar, StopSignals } from "./terminal.ts";
 
 /**
  * Runs a delete with a progress bar. After Ctrl-C, the error says how far the delete got. `onBatch`
- * gets the Unix time of each batch that has deleted anything.
+ * gets the Unix time of each batch that has deleted anything, from which `way_back.ts` makes the
+ * command that brings the keys back.
  */
 export async function withDeleteProgress<Result>(
   run: (options: DeleteRangeOptions) => Promise<Result>,

@@ -3,6 +3,9 @@
  *
  *     denokv/default/["users", 1]    { name: "Ann" }
  *
+ * dkv can serve programs that use Deno KV, and stores their keys and values in Deno's binary
+ * formats. Commands such as `dkv list` would otherwise print escaped bytes for them.
+ *
  * @module
  */
 

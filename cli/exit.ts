@@ -14,7 +14,10 @@ export const EXIT = {
   usage: 2,
   unreachable: 3,
   error: 4,
-  /** The cluster doesn't accept writes: only from `dkv status`. */
+  /**
+   * From `dkv status` if the cluster doesn't accept writes, or `--wait` has run out. From
+   * `dkv verify` if a node doesn't respond.
+   */
   unavailable: 5,
   interrupted: 130,
   terminated: 143,

@@ -1,7 +1,8 @@
 /**
- * Writes the permissions that a backup has for one database as commands. Deleting a database ends
- * its permissions, and a restore doesn't grant them again, because some may have been revoked since
- * the backup.
+ * Turns the permissions that a backup has for one database into `dkv role` commands, which
+ * `restore.ts` prints for the operator when it restores only that database. Deleting a database
+ * ends its permissions, and a restore doesn't grant them again, because some may have been revoked
+ * since the backup.
  *
  * @module
  */
@@ -51,6 +52,10 @@ export function grantCommands(
   );
 }
 
+/**
+ * The flags that select the keys of a permission. `dkv role grant` refuses a prefix that doesn't
+ * end in `/` or `:`, so such a prefix is written as a range.
+ */
 function keyFlags(permission: Permission): string[] {
   const { start, end } = rangeOfPermission(permission);
   if (end === `${start}\0`) return flag("key", start);
@@ -62,6 +67,7 @@ function keyFlags(permission: Permission): string[] {
   ];
 }
 
+/** A value that starts with a dash needs the `=`, or it would be read as another flag. */
 function flag(name: string, value: string): string[] {
   return value.startsWith("-") ? [`--${name}=${value}`] : [`--${name}`, value];
 }

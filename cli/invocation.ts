@@ -1,5 +1,6 @@
 /**
- * One run of a command: its arguments, its flags and its output.
+ * One run of a command: its arguments, its flags and its output. `run.ts` creates it, and passes it
+ * to the command, which calls it `cli`.
  *
  * @module
  */

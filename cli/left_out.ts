@@ -1,6 +1,7 @@
 /**
- * Describes the databases and users that `dkv export` leaves out. `client/history/left_out.ts`
- * describes what it leaves out of its own database.
+ * Describes the databases and users that `dkv export` leaves out. The command prints these phrases,
+ * so that nobody takes an export for a backup. `client/history/left_out.ts` describes what an
+ * export leaves out of the exported database itself.
  *
  * @see docs/reference/state.md
  * @module
@@ -11,7 +12,10 @@ import type { Client } from "../client/client.ts";
 import { BRIEFLY } from "../client/history/left_out.ts";
 import { Users } from "../client/users.ts";
 
-/** Describes the other databases, the settings of the client's database, and the users. */
+/**
+ * Describes the other databases, the settings of the client's database, and the users. If a list
+ * can't be read, a vaguer phrase takes its place, because the export has succeeded.
+ */
 export async function describeCluster(client: Client): Promise<string[]> {
   const phrases = await Promise.all([
     describeDatabases(client).catch(() => ["any other databases"]),

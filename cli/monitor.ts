@@ -163,7 +163,10 @@ export class Monitor implements AsyncDisposable {
     return rows;
   }
 
-  /** A slow look-up doesn't count for the timeout, or every node would seem to be unreachable. */
+  /**
+   * Asks one node for its status. A slow DNS look-up doesn't count for the timeout, or every node
+   * would seem to be unreachable.
+   */
   async #status(client: Client, address: string): Promise<NodeStatus> {
     const endMs = performance.now() + CLIENT_LIMITS.lookupMsMax;
     while (true) {

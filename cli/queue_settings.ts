@@ -1,6 +1,9 @@
 /**
- * The actions `configure` and `status` of the command `queue`, which change and print the settings
- * of a queue.
+ * The actions `configure` and `status` of the command `queue` (`commands/queues.ts`), which change
+ * and print the settings of a queue.
+ *
+ * `TenantQueues` is a declaration: the queue of one name in all tenants, which may span several
+ * shards. A tenant's own queue inherits its settings from the declaration.
  *
  * @module
  */
@@ -76,7 +79,8 @@ export async function configure(
 ): Promise<void> {
   const { flags } = cli;
   const before = await queue.settings();
-  // If a tenant's queue repeated the inherited defaults, it would stop following its declaration.
+  // The call below writes all defaults again. A tenant's queue must not write the inherited ones,
+  // or they would become its own, and later changes of the declaration wouldn't reach it.
   const own = "ownDefaults" in queue
     ? await queue.ownDefaults()
     : before.defaults;

@@ -34,6 +34,7 @@ export const TOTALS_FLAGS = {
 export const FILTER_DETAILS =
   `--filter has the nodes test a field of each JSON object, as it is stored: status=open, status!=open, 'age>=18' (also >, < and <=), or title~printer for a part of a text, ignoring case. Repeat it for more tests. A text needs double quotes there, unless it is one plain word; a date is written as 2026-12-25T10:15:00Z; null also finds the records that lack the field. Two fields within one array, such as lines.sku and lines.count, need --some lines; without it, each test on one field may be passed by another element.`;
 
+/** Splits a test such as `age>=18` into its field, its operator and its value. */
 const TEST = /^\s*("(?:[^"\\]|\\.)+"|[^\s=!<>~]+)\s*(!=|>=|<=|[=<>~])(.+)$/s;
 const OPERANDS = {
   ">": "gt",
@@ -44,7 +45,8 @@ const OPERANDS = {
 } as const;
 
 /**
- * The conditions for the values of `--filter` and `--some`.
+ * The conditions for the values of `--filter` and `--some`. `some` names an array. The tests on
+ * fields within that array become one condition, which a single element must pass.
  *
  * @throws {UsageError} for a test that can't be read with certainty.
  */
@@ -87,7 +89,10 @@ function conditionOf(word: string): ConditionMessage {
   return { field, [name]: operand, isNegated };
 }
 
-/** Iterates over the matches, and then says if a test has met only other types than its own. */
+/**
+ * Iterates over the matching records. At the end, it prints a note if a tested field only had
+ * values of another type, such as texts where the test has a number.
+ */
 export async function* listMatches(
   client: Client,
   scan: StoredScanOptions,
@@ -96,7 +101,10 @@ export async function* listMatches(
   yield* listStored(client, { ...scan, records, onOtherTypes });
 }
 
-/** Completes an index that has only a name, because its fields may share an array with a test. */
+/**
+ * The records to scan. If the user has given only the name of an index, this looks up its fields,
+ * because a test may concern the same array as one of these fields.
+ */
 async function recordsOf(
   client: Client,
   { records, allowStale = false }: StoredScanOptions,

@@ -1,5 +1,6 @@
 /**
- * Tells the user which keys a revert or an import has left alone because of an index.
+ * Tells the user which keys a revert or an import has left alone because of an index, as when the
+ * value would be a duplicate in a unique index.
  *
  * @module
  */

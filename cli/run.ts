@@ -1,6 +1,8 @@
 /**
  * Parses a command line, runs its command, and reports errors.
  *
+ * All programs of `dkv` call this module, and so does the interactive shell for each line.
+ *
  * @module
  */
 
@@ -73,7 +75,10 @@ export async function runCommandLine(
   }
 }
 
-/** A node that can't start must exit even if nobody reads its log, or it is never started again. */
+/**
+ * Reports the error of a command that runs nodes, without blocking on standard error. A node that
+ * can't start must exit even if nobody reads its log, or it is never started again.
+ */
 async function reportLaunch(error: unknown, command: string): Promise<number> {
   await using log = new LineWriter(Deno.stderr);
   const print = (text: string) => void log.write(forTerminal(text));
@@ -103,6 +108,8 @@ async function run(command: Command, cli: Invocation): Promise<number> {
       "The shell uses standard input itself. Name a file instead of -",
     );
   }
+  // A flag whose help begins with actions, as in `create, quota: …`, is refused for the other
+  // actions of the command.
   for (const [name, { about }] of Object.entries(command.flags)) {
     const actions = about.split(": ")[0]!.split(", ");
     if (!command.actions?.includes(actions[0]!)) continue;

@@ -59,6 +59,7 @@ export async function runShell(
     disconnect(shell);
   });
   lines.prompt();
+  // The lines come from `typedAhead`, which the prompt for a password shares (`identity.ts`).
   for await (const _ of lines) {
     // A command may have taken a pasted line as its password, so fewer lines may be left.
     const line = typedAhead.shift();

@@ -1,6 +1,7 @@
 /**
- * The history of the shell, in memory and in a file that only its owner may read. It keeps a line
- * only if the line has run as a command, and can't hold a password or a token.
+ * The history of the interactive shell (`shell.ts`), in memory and in a file that only its owner
+ * may read. It keeps only the lines that have run as a command, and leaves out every line that may
+ * contain a password or a token.
  *
  * @module
  */
@@ -50,8 +51,8 @@ export class ShellHistory {
   }
 
   /**
-   * A line that doesn't begin with a command may be a password: its user expected a question, but
-   * the command before had failed, or had asked already.
+   * A line that doesn't begin with a command may be a password: the user expected a prompt for it,
+   * but the previous command had failed, or had asked already.
    */
   #mayKeep(line: string): boolean {
     const [name = ""] = line.trim().replace(/^dkv\s+/, "").split(/\s/);

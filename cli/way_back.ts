@@ -1,11 +1,13 @@
 /**
- * Tells the user how to take back a command that has changed many keys. All times come from the
- * nodes, because the history has their times, and the clock of this machine may be wrong.
+ * Prints the _way back_ from a command that has changed many keys: the `dkv revert` command that
+ * undoes it from the history, the old versions that the store keeps. All times come from the nodes,
+ * because their clocks have stamped these versions, and the clock of this machine may be wrong.
  *
  * dkv never guesses where a mistake began: nothing in the store tells which writes of an erase, an
- * import or a program's loop belong together. So the printed command names the times of the
- * batches. The price: it also restores the keys that others have deleted in the same period. A
- * moment is a whole millisecond, and a jump of the clocks can make it ambiguous.
+ * import or a program's loop belong together. A large delete is written in batches, so the printed
+ * command names the times of the first and the last batch. The price: that command also restores
+ * the keys that others have deleted in the same period. A moment is a whole millisecond, and a jump
+ * of the clocks can make it ambiguous.
  *
  * @module
  */
@@ -30,7 +32,9 @@ interface Deleting<Result> {
   readonly keys: Partial<ValuesOf<typeof KEYS_FLAGS>>;
   /** Default: the database of the command's flags. */
   readonly database?: string;
-  /** True for the erase of a tenant, whose way back must open the name. */
+  /**
+   * True for the erase of a tenant. An erased tenant takes no keys, so the revert needs `--reopen`.
+   */
   readonly isErase?: boolean;
   run(options: DeleteRangeOptions): Promise<Result>;
 }
@@ -104,7 +108,10 @@ export function revertFlags(
   });
 }
 
-/** A Unix time between the earlier and the later writes. */
+/**
+ * The cluster's Unix time. It resolves only when that millisecond has passed, so that the caller's
+ * next writes have a later time.
+ */
 async function passedTimeMs(client: Client): Promise<number> {
   const { timeMs } = await client.status();
   await delay(NEXT_MILLISECOND_MS);

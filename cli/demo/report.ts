@@ -1,5 +1,6 @@
 /**
- * Prints the demo: headings, tables, a bar chart of writes over time, and verified results.
+ * Prints the output of `dkv demo`: headings, tables, a bar chart of writes over time, and verified
+ * results.
  *
  * @module
  */
