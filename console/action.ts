@@ -1,6 +1,7 @@
 /**
- * The dialog in which a user confirms a change. It always shows the `dkv` command that does the
- * same.
+ * The dialog in which a user of the web console confirms a change. A page describes the change as
+ * an {@linkcode Action}, and offers it with {@linkcode actionButton}. The dialog always shows the
+ * `dkv` command that does the same.
  *
  * The dialog always reports its outcome. While the change runs, Cancel and Escape stop the change,
  * but don't close the dialog. The dialog then shows how far the change has got, and how to undo the
@@ -30,7 +31,10 @@ const { button, code, dialog, div, form, h2, p, span } = tags;
 export interface Progress {
   /** Such as `3 keys deleted`. */
   readonly done: string;
-  /** How to take these steps back. Unless `isExact`, one more step may have had an effect. */
+  /**
+   * Tells the user how to undo these steps. `isExact` is false if the outcome of one more step is
+   * unknown, so that it may have had an effect.
+   */
   wayBack(isExact: boolean): ComponentChildren;
 }
 
@@ -102,6 +106,7 @@ export function IfAllowed(
   return (roles === null || isAllowed(needs, roles)) && children;
 }
 
+/** Opens the dialog. {@linkcode Dialog} sets this function when it renders. */
 let open = (_action: Action): void => {};
 
 /** A button that opens the dialog. */
@@ -110,6 +115,8 @@ export function actionButton(
   action: Action,
   style = "quiet",
 ): VNode {
+  // If the title continues the button's text, as in "Drop the index x", screen readers get the
+  // title.
   const isShort = !action.title.startsWith(`${text} `);
   const name = isShort ? {} : { "aria-label": action.title };
   const { needs = { role: ROOT_ROLE } } = action;

@@ -1,5 +1,6 @@
 /**
- * The page for databases, members, users and roles, and for downloading a backup.
+ * The web console's page for databases, members, users and roles, and for downloading a backup.
+ * Each change is an `Action`, which the dialog of `action.ts` confirms and runs.
  *
  * @module
  */
@@ -210,7 +211,7 @@ function databaseTable(
 ): VNode {
   const rows = databases.map((database) => {
     const { name, shards, history } = database;
-    // For any other user, the nodes report 0.
+    // A user who may not read all keys gets 0 for the counts and the size, which would mislead.
     const mayCount = roles === null || mayReadAll(roles, name);
     const size = sizeText(shards.reduce((sum, { bytes }) => sum + bytes, 0));
     const remove: Action = {

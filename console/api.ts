@@ -1,6 +1,7 @@
 /**
- * Connects the console to the client library, which calls the node that served the page. The pages
- * keep keys and values as {@linkcode Bytes}, which they can compare and put into URLs.
+ * Connects the console, dkv's web interface, to the client library, which calls the node that
+ * served the page. The pages keep keys and values as {@linkcode Bytes}, which they can compare and
+ * put into URLs.
  *
  * @module
  */
@@ -32,6 +33,7 @@ export interface Range {
  */
 export const url = new URL(".", location.href).href.slice(0, -1);
 
+/** The node that served the page. `node.client(database)` gives the client for a database. */
 export const node = new SingleNode(url, session.token);
 
 export function toShown(
@@ -54,7 +56,10 @@ export function prefixRange(prefix: Bytes): Range {
   return { start: prefix, end: prefixEnd(prefix) };
 }
 
-/** A range as the library takes it, where only a missing end is open. */
+/**
+ * Converts a range for the client library, where an open range has no `end` instead of an empty
+ * one.
+ */
 export function keysIn({ start, end }: Range) {
   const from = { start: fromLatin1(start) };
   return { range: end === "" ? from : { ...from, end: fromLatin1(end) } };

@@ -1,5 +1,6 @@
 /**
- * The frame of the console: navigation, the choice of a database, and signing in.
+ * The entry point of the console, dkv's web interface, which runs in the browser with Preact. This
+ * module has the frame around all pages: navigation, the choice of a database, and signing in.
  *
  * @module
  */
@@ -78,6 +79,7 @@ async function loadPage(page: string): Promise<FunctionComponent<PageProps>> {
   return Overview;
 }
 
+/** Stands in for the database `default` until the node has listed the databases. */
 const DEFAULT: DatabaseInfo = {
   name: "default",
   isSharded: false,
@@ -113,7 +115,10 @@ function App(): VNode {
   return div(null, bar, main(null, page), dialog);
 }
 
-/** The status of the node that has served the console, with the user's own database. */
+/**
+ * The status of the node that has served the console. `home` is the user's own database, which
+ * pages show unless the URL names another.
+ */
 interface OwnStatus extends NodeStatus {
   /** Null if that database has been deleted. */
   readonly home: string | null;
@@ -215,6 +220,7 @@ function doubtOf(
     : "";
 }
 
+/** Removes the leaders from a database whose entry in the list may be outdated. */
 function withoutLeaders(database: DatabaseInfo): DatabaseInfo {
   const shards = database.shards.map((shard) => ({ ...shard, leader: "" }));
   return { ...database, shards };
@@ -243,6 +249,10 @@ function topBar(current: string | null, nodeId: string): VNode {
   );
 }
 
+/**
+ * `refusal` is the error that has led to this form. It is shown if the cluster answers a sign-in by
+ * saying that authentication is off.
+ */
 function SignIn(
   { refusal, notReady }: { refusal: Error; notReady: string },
 ): VNode {

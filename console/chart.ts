@@ -1,5 +1,5 @@
 /**
- * A chart of the last minutes, with a line at each event.
+ * A line chart of the last minutes, drawn with uPlot, for the console's pages Overview and Queues.
  *
  * @module
  */
@@ -17,7 +17,7 @@ export interface ChartProps {
   readonly colors?: readonly string[];
   /** Unix times in seconds, then the values for each name. */
   readonly data: uPlot.AlignedData;
-  /** Unix times in seconds. */
+  /** The moments at which the chart has a dashed line, as Unix times in seconds. */
   readonly marks: readonly number[];
   /**
    * Uses a logarithmic scale. This suits positive values with rare peaks, which would flatten the

@@ -1,6 +1,7 @@
 /**
- * A text field with CodeMirror: line numbers, undo, and the syntax of JSON. CodeMirror is larger
- * than the rest of the console, so import this module dynamically.
+ * The text field in which `value.ts` lets people edit a value, with CodeMirror: line numbers, undo,
+ * and the syntax of JSON. CodeMirror is larger than the rest of the console, so import this module
+ * dynamically.
  *
  * @module
  */

@@ -1,5 +1,6 @@
 /**
- * The checksum of an export, for browsers, which lack `node:zlib`.
+ * The checksum in the last line of an export, for the records that `scan_view.ts` downloads.
+ * Browsers lack `node:zlib`, from which `dkv export` takes this function.
  *
  * @module
  */

@@ -1,5 +1,7 @@
 /**
- * How the pages show keys, values and commands, and how people enter keys.
+ * How the pages of the web console show keys, values and `dkv` commands, and how people enter keys.
+ * Keys and values are `Bytes`: strings with one character for each byte. The binary keys of Deno KV
+ * have a text form, such as `denokv/default/["users", 1]`.
  *
  * @module
  */
@@ -50,6 +52,7 @@ export function keyOf(text: string): Bytes | undefined {
 
 /** Bytes in one line, with escapes. */
 export function lineOf(bytes: Bytes, charactersMax = Infinity): string {
+  // A character has at most four bytes, so the rest of a large value needn't be decoded.
   const text = printable(fromLatin1(wholeCharacters(bytes, 4 * charactersMax)));
   return shortened(text, charactersMax);
 }
@@ -114,7 +117,10 @@ export function keyWord(key: Bytes): string {
   return (keyOf(text) ?? "") === key ? text : UNTYPABLE;
 }
 
-/** A word of `dkv txn`, which takes only text, and not the text form of a Deno KV key. */
+/**
+ * Formats a key or value as a word of `dkv txn`. Returns {@linkcode UNTYPABLE} for null and for
+ * bytes that aren't text: `dkv txn` doesn't read the text form of a Deno KV key.
+ */
 export function txnWord(bytes: Bytes | null): string {
   const text = bytes === null ? null : decodeUtf8(fromLatin1(bytes));
   if (text === null) return UNTYPABLE;

@@ -1,10 +1,11 @@
 /**
- * The forms in which people read, compare and edit the bytes of a value.
+ * Converts the bytes of a value to the texts that people read, compare and edit in the console
+ * (`value.ts`), and back. Values are strings with one character for each byte.
  *
  * JSON that is stored in one line opens with indentation, and is saved in one line without spaces,
- * with all its digits and the order of its fields. JSON with several lines is saved as it is left.
- * A value that a text field would alter, as with mixed line endings, is edited as hexadecimal
- * bytes. So is a value of Deno KV, which must stay readable for Deno.
+ * with all its digits and the order of its fields. JSON with several lines is saved as the user has
+ * typed it. A value that a text field would alter, as with mixed line endings, is edited as
+ * hexadecimal bytes. So is a value of Deno KV, which must stay readable for Deno.
  *
  * @module
  */
@@ -37,6 +38,7 @@ export function editable(value: string): Editable {
   const shown = text?.replaceAll("\r\n", "\n") ?? "\0";
   const decode = (edited: string) =>
     toLatin1(new TextEncoder().encode(edited.replaceAll("\n", lineBreak)));
+  // The text must have no control characters besides newlines and tabs.
   if (!/[^\P{Cc}\n\t]/u.test(shown) && decode(shown) === value) {
     return { form: "text", text: shown, decode };
   }

@@ -1,5 +1,7 @@
 /**
- * Shows how a key expires. The time that is left counts down, also on a page that doesn't poll.
+ * Shows in the console how a key expires. A key's field `lease` is 0, the id of a lease, or the
+ * deadline of its TTL (`proto/formats/deadline.ts`). The time that is left counts down, also on a
+ * page that doesn't poll.
  *
  * @module
  */

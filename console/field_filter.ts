@@ -1,5 +1,6 @@
 /**
- * Turns the form "Filter by any field" into the condition that the nodes test.
+ * Turns the console's form "Filter by any field" (`scan_view.ts`) into the condition that the nodes
+ * test.
  *
  * @module
  */

@@ -1,7 +1,8 @@
 /**
- * Converts between the two forms of an index. An `IndexDefinition` is what the client library
- * takes. An `Index` has only texts, so that forms, URLs and commands can hold it: its prefix has
- * one character for each byte, and the values of its conditions are JSON.
+ * Converts between the two forms in which the console has the definition of an index. An
+ * `IndexDefinition` is what the client library takes. An `Index` has only texts, so that forms,
+ * URLs and commands can hold it: its prefix has one character for each byte, and the values of its
+ * conditions are JSON.
  *
  * @module
  */

@@ -1,6 +1,9 @@
 /**
- * The indexes on the page Keys: a list for the open prefix, the columns that they sort, and a query
- * of the selected index.
+ * The indexes on the console's page Keys (`keys.ts`): a list for the open prefix, the columns that
+ * they sort, and a query of the selected index.
+ *
+ * An _index of words_ is for text search. A _partial_ index has only the records that meet its
+ * conditions. An _inherited_ index is one tenant's part of a declaration for all tenants.
  *
  * @module
  */
@@ -253,7 +256,10 @@ function indexRow(
   ];
 }
 
-/** The fields of the message `Index`. Without any, an index of words sorts by key. */
+/**
+ * The `fields` of the new index: the field for its words first, if it has one, and then the fields
+ * that sort it. Without the latter, an index of words sorts by key.
+ */
 function fieldsOf(answer: Answers): string[] {
   const words = answer("Words").trim();
   const list = answer("Fields") || (words ? "" : answer("Name"));

@@ -1,5 +1,6 @@
 /**
- * The changes that the page Keys offers for a key or a folder.
+ * The changes that the console's page Keys offers for a key, or for a folder: the keys with a
+ * prefix. Each is an `Action`, which the dialog of `action.ts` confirms and runs.
  *
  * @module
  */
@@ -84,7 +85,10 @@ function newKeyWord(name: string, options: { isDenoKv: boolean }): string {
   }
 }
 
-/** A transaction, because `dkv put` would replace an existing key, which the dialog refuses. */
+/**
+ * The command that creates a key. It is a transaction, because `dkv put` would replace an existing
+ * key, which the dialog refuses.
+ */
 function createCommand(answer: Answers, database: string): string {
   const key = newKeyWord(answer("Key"), { isDenoKv: false });
   const value = txnWord(utf8BytesOf(answer("Value")));
@@ -156,6 +160,7 @@ export function expireAction(
   };
 }
 
+/** The rename fails if the new key exists or is in another shard. */
 export function renameAction(
   { key, modRevision }: ShownEntry,
   database: string,
@@ -237,7 +242,10 @@ export function deleteFolderAction(
   };
 }
 
-/** `keys` is the number of keys that the user has confirmed. */
+/**
+ * `keys` is the number of keys that the user has confirmed. If the folder has more than twice as
+ * many by now, nothing is deleted.
+ */
 async function deleteFolder(
   prefix: Bytes,
   { database, keys, report, signal }: ActionContext & {
@@ -256,6 +264,7 @@ async function deleteFolder(
     );
   }
   const { nowMs } = await new History(kv).bounds({ ...folder, signal });
+  // The times of the first and the last batch, for the link that brings the keys back.
   let [firstMs, lastMs] = [Infinity, 0];
   const progressAt = (deleted: number): Progress => ({
     done: `${counted(deleted, "key")} deleted`,

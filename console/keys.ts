@@ -1,6 +1,6 @@
 /**
- * The page with the tree of keys. The selected key, or the records of a folder or a query, are
- * beside the tree, and in a narrow window above it.
+ * The web console's page Keys, with the tree of keys. The selected key, or the records of a folder
+ * or a query, are beside the tree, and in a narrow window above it.
  *
  * A folder is a prefix that ends in `/` or `:`, or the first elements of a key of Deno KV. It shows
  * its exact number of keys. A size with `~` is estimated from its first keys. The tree and the open
@@ -247,6 +247,7 @@ function Level(props: LevelProps): ComponentChildren {
   ];
 }
 
+/** One key or folder in the tree, and the level below it if it is an open folder. */
 function Branch(
   { item, parent, ...props }: LevelProps & { item: Item; parent: Bytes },
 ): VNode {
@@ -411,7 +412,10 @@ async function folderRows(
   return { rows: rows.flat(), next: first ? startOf(first) : next };
 }
 
-/** A folder of Deno KV begins after the key with the same bytes, which has its own row. */
+/**
+ * Where the page of the table that begins with this item starts. A folder of Deno KV begins after
+ * the key with the same bytes, which has its own row.
+ */
 function startOf({ key, isFolder }: Item): Bytes {
   return isFolder ? folderRange(key).start : key;
 }

@@ -1,12 +1,15 @@
 /**
- * Finds where the last change of some keys begins. A large delete is many writes, and a page that
- * took only the last of them would offer to bring back a small part of the keys.
+ * Finds where the last change of some keys begins, for the console's page History. A large delete
+ * is many writes, its _batches_, and a page that took only the last of them would offer to bring
+ * back a small part of the keys.
  *
- * The history doesn't record which writes belong together. So a delete includes each large delete
- * of these keys that came shortly before it.
+ * The history doesn't record which writes belong together. So if the last write is a delete, the
+ * change is taken to include each batch of deletes of these keys that came shortly before it, and
+ * so on backwards.
  *
- * A large delete has ten or more of the keys, and "shortly" is as long as a delete waits for the
- * cluster. The price: two large deletes within that time count as one, as the page then shows.
+ * A write counts as a batch if it deletes ten or more of the keys, or enough bytes. "Shortly" is
+ * about as long as a delete waits for the cluster. The price: two large deletes within that time
+ * count as one, as the page then shows.
  *
  * @module
  */
@@ -21,11 +24,17 @@ export const BATCH_TIMEOUT_MS = 120_000;
 const PAUSE_MS_MAX = BATCH_TIMEOUT_MS + 10_000;
 /** Every batch but the last deletes at least this many keys, or this many bytes. */
 const BATCH_MIN = { keys: 10, bytes: 1024 * 1024 };
-/** A batch also ends at 1000 entries of indexes, and an index of words has one for a few bytes. */
+/**
+ * The same for keys under an index of words, which is for text search. A batch also ends at 1000
+ * entries of indexes, and such an index has an entry for every few bytes of a text.
+ */
 const BATCH_OF_WORDS_MIN = { keys: 10, bytes: 2048 };
 /** The search for an earlier batch gives up after this many keys that were deleted singly. */
 const SINGLE_DELETES_MAX = 20;
-/** Without this limit, the search would follow a program that never stops deleting all the way. */
+/**
+ * The most batches that the search goes back. If a program never stops deleting, the search would
+ * otherwise go through the whole history.
+ */
 const STEPS_BACK_MAX = 1000;
 
 type Size = typeof BATCH_MIN;

@@ -1,5 +1,6 @@
 /**
- * The Live page. It shows the changes and locks below a prefix.
+ * The web console's page Live. It polls the locks below a prefix, and the changes of the keys as
+ * they happen.
  *
  * @module
  */

@@ -1,6 +1,6 @@
 /**
- * The URL of each view, such as `#/keys?database=shop&key=users/ann`. It is all behind the `#`, so
- * keys never reach the log of a proxy.
+ * The URL of each view of the web console, such as `#/keys?database=shop&key=users/ann`. It is all
+ * behind the `#`, so keys never reach the log of a proxy.
  *
  * @module
  */

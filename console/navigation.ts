@@ -1,5 +1,6 @@
 /**
- * Follows the URL, and asks before the user leaves an editor with unsaved text.
+ * Lets the web console follow its URL (`location.ts`), and asks before the user leaves an editor
+ * with unsaved text.
  *
  * @module
  */
@@ -63,12 +64,15 @@ export function replacePlace(url: string): void {
   dispatchEvent(new HashChangeEvent("hashchange"));
 }
 
+/** The position of the current entry in the browser's history. A new entry gets `ifNew`. */
 function positionOfEntry(ifNew: number): number {
   if (history.state === null) history.replaceState(ifNew, "");
   return history.state;
 }
 
-/** An editor stays open as long as this text stays the same. */
+/**
+ * Identifies the key that a place shows. An editor stays open as long as this text stays the same.
+ */
 function editedIn({ page, parameters }: ConsolePlace): string {
   return JSON.stringify([page, parameters["database"], parameters["key"]]);
 }

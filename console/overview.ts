@@ -1,6 +1,6 @@
 /**
- * The page with the state of the cluster. It needs no majority: the node that served it asks each
- * other node for its own status.
+ * The web console's page Overview, with the state of the cluster. It needs no majority: the node
+ * that served it asks each other node for its own status.
  *
  * It shows up to ten of the warnings of `dkv status`. Without a majority, the role of each replica
  * is unknown. The busiest keys and slowest requests are the same as in `dkv top`. A node remembers
@@ -64,6 +64,7 @@ const { div, h1, li, ol, p, span, strong, time } = tags;
 /** How long to wait for a node's response, as in `dkv status`. */
 const TIMEOUT_MS = 2000;
 export const POLL = { everyMs: 2000 };
+/** How many seconds the charts cover. */
 const WINDOW_S = 300;
 const EVENTS_MAX = 200;
 /**
@@ -72,6 +73,7 @@ const EVENTS_MAX = 200;
  */
 const SAMPLE_AGE_MS_MAX = 2500;
 
+/** A signal that also aborts after {@linkcode TIMEOUT_MS}. */
 function soon(signal: AbortSignal): AbortSignal {
   return AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]);
 }
@@ -93,7 +95,8 @@ export async function pollMembers(signal: AbortSignal): Promise<NodeRow[]> {
     )
   );
   if (silent.length === 0) return rows;
-  // The other nodes responded before the silent node timed out, so their statuses may be outdated.
+  // A node that counts as running hasn't responded. The other nodes responded before it timed out,
+  // so their statuses may be outdated. Ask them again, without waiting for the silent node.
   return await askMembers(signal, silent.map(({ nodeId }) => nodeId));
 }
 
@@ -151,6 +154,7 @@ export function Overview(
     return verdict("bad", title, [members.error.message]);
   }
   if (members.data === undefined) return verdict("plain", "Loading…", []);
+  // False if the nodes tell this user only their roles and their health.
   const mayLook = rows.some(({ status }) => status && !isLimited(status));
   const list = { databases, drainingNodes, restoring };
   return [

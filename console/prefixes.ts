@@ -1,6 +1,7 @@
 /**
- * Recognizes the prefixes for which the pages offer less than for a folder of records. The values
- * of Deno KV have no fields, and a prefix that lacks a separator is unsafe to delete or revert.
+ * Recognizes the prefixes for which the console's pages offer less than for a folder of records.
+ * The values of Deno KV have no fields, and a prefix that doesn't end in `/` or `:` is unsafe to
+ * delete or revert.
  *
  * @module
  */

@@ -1,12 +1,13 @@
 /**
- * The query of an index on the page Keys: its form, its records, and deleting them. The URL holds
- * the fields of the form.
+ * The query of an index on the console's page Keys: its form, its records, and deleting them. The
+ * URL holds the fields of the form.
  *
- * The form has a box for each field, and no field can be skipped. Bounds, beginnings and lists of
- * values apply to the first field without an exact value, and a range after a list to the next
- * field, which also sorts the records. Delete goes in batches, stops when it is cancelled, and
- * deletes nothing if the query now finds more than twice the confirmed number. An index of words
- * also has the box Search, whose matches can't be deleted.
+ * The form has a box "equals" for each field of the index, and no field can be skipped. The box "is
+ * one of" applies to the first field without such an exact value. "Starts with" and the bounds
+ * apply to the first field that neither has used, which also sorts the records. Delete goes in
+ * batches, stops when it is cancelled, and deletes nothing if the query now finds more than twice
+ * the confirmed number. An index of words, which is for text search, also has the box Search, whose
+ * matches can't be deleted.
  *
  * @module
  */
@@ -237,7 +238,10 @@ export function QueryCard(props: QueryProps): VNode {
   );
 }
 
-/** For a query that has found nothing: how its words were read. */
+/**
+ * The text for a query that has found nothing. It says as which types the values were read, because
+ * a wrong type is the likely cause.
+ */
 function noMatchText(
   { "starts-with": _, search: __, ...words }: Words,
 ): string {

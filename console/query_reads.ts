@@ -1,6 +1,6 @@
 /**
- * Reads the records and the number that the query of an index shows. A search for words is a scan,
- * and any other query reads the index directly.
+ * Reads what `query.ts` shows for the query of an index: one page of its records, and their total
+ * number. A search for words is a scan, and any other query reads the index directly.
  *
  * @module
  */
@@ -25,7 +25,7 @@ export interface Query {
 
 /**
  * `start` is the `next` of the previous page, and empty for the first. A scan takes no cursor, so
- * for a search, it is the number of matches to pass.
+ * for a search, `start` is the number of matches to skip.
  */
 export async function pageOf(
   kv: Client,

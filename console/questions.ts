@@ -1,5 +1,5 @@
 /**
- * The questions of a dialog, and the fields in which the user answers them.
+ * The questions of the dialog in `action.ts`, and the fields in which the user answers them.
  *
  * @module
  */

@@ -1,6 +1,10 @@
 /**
- * The buttons that change a queue, its schedules or its messages. Each opens a dialog, which shows
- * the `dkv queue` command that does the same.
+ * The console's buttons that change a queue, its schedules or its messages. Each opens the dialog
+ * of `action.ts`, which shows the `dkv queue` command that does the same.
+ *
+ * A _dead_ message has failed all its retries, a _blocked_ message waits for an earlier message
+ * with the same ordering key, and a _schedule_ enqueues a message at regular times. A tenant's
+ * queue _inherits_ settings from its declaration, the queue of that name for all tenants.
  *
  * @module
  */
@@ -87,7 +91,10 @@ export function promoteButton(place: QueueAddress, id: string): VNode {
   });
 }
 
-/** Pauses a queue, or resumes it if it is paused. A pause for all tenants ends only for all. */
+/**
+ * Pauses a queue, or resumes it if it is paused. Null for a tenant's queue whose declaration is
+ * paused, because that pause can only end for all tenants.
+ */
 export function pauseButton(
   place: QueueAddress,
   { isPaused, isPauseInherited }: ListedQueue,
@@ -249,6 +256,7 @@ export function scheduleButtons(place: QueueAddress, name: string): VNode[] {
   return [run, remove];
 }
 
+/** What a user needs to change a queue: the permission to write all keys below its path. */
 function writing({ database, queue }: QueueAddress): Need {
   return { database, all: prefixRange(queue) };
 }

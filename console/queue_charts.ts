@@ -1,5 +1,6 @@
 /**
- * The two charts of the page Queues: messages per second, and the wait of the oldest message.
+ * The two charts of the console's page Queues: messages per second, and the wait of the oldest
+ * message.
  *
  * @module
  */
@@ -27,6 +28,7 @@ export function queueCharts({ points }: QueueSamples): VNode {
     (last?.atMs ?? Date.now()) - AXIS_MS_MIN,
     (points[0]?.atMs ?? Infinity) - 1,
   );
+  // The first point has no values. It only makes the time axis begin at `startMs`.
   const times = [startMs, ...points.map(({ atMs }) => atMs)]
     .map((ms) => ms / 1000);
   const curve = (valueOf: (point: ChartPoint) => number | null) => [

@@ -1,8 +1,13 @@
 /**
- * The messages of a queue on the page Queues: a list for each state, and one whole message.
+ * The messages of a queue on the console's page Queues: a list for each state, and one whole
+ * message.
  *
  * Dead and completed messages begin with the newest. A progress such as `40` or `40%` is drawn as a
  * bar.
+ *
+ * A _dead_ message, or _dead letter_, has failed all its retries. A _blocked_ message waits for an
+ * earlier message with the same ordering key. `queue` is always a queue's path, such as
+ * `acme/queue:mail/`.
  *
  * @module
  */
@@ -111,7 +116,7 @@ function buttonsOf(place: QueueAddress, { id, state }: QueueMessage): VNode[] {
 interface MessagesProps {
   readonly place: QueueAddress;
   readonly status: ListedQueue;
-  /** True if the queue has the setting `keep`. */
+  /** True if the queue has the setting `keep`, and so keeps its completed messages. */
   readonly isKeeping: boolean;
   readonly state: State;
   /** Where the page of messages begins; empty for the first page. */
@@ -178,7 +183,10 @@ export function stateTabs(status: ListedQueue, state?: State): VNode {
   return div({ class: "switch states" }, tabs);
 }
 
-/** The first dead letters of a declaration. `backlogs` are the queues of its tenants. */
+/**
+ * The first dead letters of a declaration. `backlogs` are the queues of its tenants with the most
+ * dead letters or the longest waits.
+ */
 export function DeadLetters(
   { place, backlogs }: {
     place: QueueAddress;

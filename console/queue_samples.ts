@@ -1,6 +1,7 @@
 /**
- * The curves in the charts of the page Queues. The store has no history of a queue, only totals
- * that grow. So the page takes a sample at each poll, and computes rates from the differences.
+ * The curves in the charts of the console's page Queues. The store has no history of a queue, only
+ * totals that grow. So the page takes a sample at each poll, and computes rates from the
+ * differences.
  *
  * @module
  */

@@ -1,5 +1,6 @@
 /**
- * A table of queues: all queues of a database, or some tenants' queues of one declaration.
+ * A table of queues on the console's page Queues: all queues of a database, or some tenants' queues
+ * of one declaration.
  *
  * @module
  */

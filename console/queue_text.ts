@@ -1,5 +1,5 @@
 /**
- * How the page Queues shows names, states, times and the data of messages.
+ * How the console's page Queues shows names, states, times and the data of messages.
  *
  * @module
  */
@@ -19,7 +19,10 @@ const { code, dd, div, dl, dt, span } = tags;
 
 export type State = QueueMessage["state"];
 
-/** The states in the order in which a message passes through them. */
+/**
+ * The states in the order in which a message passes through them. A `blocked` message waits for an
+ * earlier message with the same ordering key, and a `dead` message has failed all its retries.
+ */
 export const STATES: readonly State[] = [
   "delayed",
   "blocked",
@@ -31,6 +34,7 @@ export const STATES: readonly State[] = [
 
 /** A queue, and its database. */
 export interface QueueAddress {
+  /** The path of the queue: its prefix, followed by `queue:NAME/`. */
   readonly queue: Bytes;
   readonly database: string;
 }
@@ -49,7 +53,8 @@ export function stateBadge(status: ListedQueue): ComponentChildren {
     return badge("paused for all tenants (inherited)", "warn");
   }
   if (status.isPaused) return badge("paused", "warn");
-  // The listeners of a declaration serve each tenant's queue, but its `listeners` leaves them out.
+  // The listeners of a declaration serve each tenant's queue, but the `listeners` of that queue
+  // leaves them out.
   const lacksListeners = status.ready > 0 && status.listeners === 0 &&
     !status.isDeclared;
   return lacksListeners && badge("no listeners", "bad");

@@ -1,5 +1,9 @@
 /**
- * One queue on the page Queues: its settings, charts, messages, schedules and listeners.
+ * One queue on the console's page Queues: its settings, charts, messages, schedules and listeners.
+ *
+ * A declaration, the queue of one name for all tenants, has a view of its own. A tenant's queue
+ * _inherits_ its settings from the declaration. A _dead letter_ is a message that has failed all
+ * its retries, and a _schedule_ enqueues a message at regular times.
  *
  * @module
  */
@@ -110,7 +114,10 @@ export function QueueView(
   });
 }
 
-/** A queue that is declared for all tenants. The views of the tenants have all messages. */
+/**
+ * A queue that is declared for all tenants. Of the messages, it shows only the first dead letters,
+ * and links to the tenants' queues for the others.
+ */
 export function DeclarationView(
   { place, database, parameters }: DeclarationProps & {
     parameters: Parameters;

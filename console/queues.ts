@@ -1,9 +1,11 @@
 /**
- * The page Queues. It lists the queues of a database, or shows the queue that the URL names.
+ * The web console's page Queues. It lists the queues of a database, or shows the queue that the URL
+ * names.
  *
  * The list covers all shards, marks the queues that are paused or have no listeners, and links to
  * the other databases that have messages. A queue for all tenants is one row, whose page has the
- * first dead letters, and links to the tenants with dead letters or long waits.
+ * first dead letters (messages that have failed all their retries), and links to the tenants with
+ * dead letters or long waits.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
- * The fields of a JSON record, as the cells of a table show them. It works on the text of the
- * record, because parsing and printing it would round long numbers and reorder numeric names.
+ * The fields of a JSON record, as the cells of the table in `records.ts` show them. It works on the
+ * text of the record, because parsing and printing it would round long numbers and reorder numeric
+ * names.
  *
  * A cell has up to 200 characters, and is empty if the record lacks the field. A text that could be
  * mistaken for another type is in quotes. Dates, in UTC, and MongoDB's ids and numbers appear as
@@ -35,7 +36,10 @@ export interface Cell {
 const CELL_CHARACTERS_MAX = 200;
 /** Deeper objects and arrays are shown as `{…}` and `[…]`. */
 const DEPTH_MAX = 3;
-/** These match wrappers of Extended JSON that are written without spaces. */
+/**
+ * These match _wrappers_ that are written without spaces. A wrapper is an object with which
+ * MongoDB's Extended JSON gives a value its type, such as `{"$numberLong":"7"}`.
+ */
 const NUMBER_REGEXP =
   /^\{"\$(?:number(?:Int|Long|Double|Decimal)|bigint)":"(-?(?:[\d.]+(?:[eE][+-]?\d+)?|Infinity|NaN))"\}$/;
 const ID_REGEXP = /^\{"\$(?:oid|uuid)":"([\da-fA-F-]{24,36})"\}$/;

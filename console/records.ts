@@ -1,10 +1,11 @@
 /**
- * Shows the records of a folder or a query as a table, with a column for each field, page by page.
+ * Shows the records of a folder (a prefix) or of a query as a table on the console's page Keys,
+ * with a column for each field, page by page.
  *
  * A page has 25 rows and up to 200 columns, and changes only on Refresh. A click opens a row, and
- * so do the arrow keys with Enter. A subfolder, or a value that is no JSON object, takes an
- * undivided row, and a folder's value above 512 KiB shows only its size. The column Expiry appears
- * if a record of the page has a TTL or a lease.
+ * so do the arrow keys with Enter. A subfolder, or a value that is no JSON object, has one cell
+ * across all columns. In a folder, a value above 512 KiB shows only its size. The column Expiry
+ * appears if a record of the page has a TTL or a lease.
  *
  * @module
  */
@@ -71,7 +72,10 @@ export interface RecordsProps {
 export function Records(
   { page, start, folder, summary, none, sorting }: RecordsProps,
 ): ComponentChildren {
-  /** By the start of a page, the start of the page before it. Nodes only lead forward. */
+  /**
+   * By the start of a page, the start of the page before it. A node's response only says where the
+   * next page starts.
+   */
   const [earlier] = useState(() => new Map<Bytes, Bytes>());
   const { rows = [], next = "" } = page.data ?? {};
   if (next !== "") earlier.set(next, start);
@@ -92,7 +96,10 @@ export function Records(
   ];
 }
 
-/** Without a `start`, the button does nothing. With `disabled`, it would also lose the focus. */
+/**
+ * Without a `start`, the button does nothing. It isn't `disabled`, because it would then lose the
+ * focus.
+ */
 function pageButton(name: string, start: Bytes | null): VNode {
   const onClick = () =>
     start !== null && location.assign(hrefWith({ start: start || undefined }));

@@ -1,5 +1,7 @@
 /**
- * The revert on the page History: its preview, its work and its result.
+ * The dialog with which the console's page History (`history.ts`) reverts keys: it gives them the
+ * values of an earlier moment again, with new writes. This module has its preview, its work and its
+ * result.
  *
  * @module
  */
@@ -22,7 +24,10 @@ const { li, p, ul } = tags;
 
 const REFUSED_KEYS_SHOWN = 10;
 
-/** The keys and moments that the URL selects. Times are in Unix milliseconds. */
+/**
+ * The keys and moments that the URL selects. The _first state_ is at the earlier moment, to which a
+ * revert goes back, and the _second state_ at the later moment. Times are in Unix milliseconds.
+ */
 export interface Selection {
   /** Undefined for a prefix. */
   readonly key: Bytes | undefined;

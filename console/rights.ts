@@ -1,6 +1,6 @@
 /**
- * Decides whether a user's roles allow a change, so that the pages offer only the buttons that
- * work. It protects nothing: the nodes check each request.
+ * Decides whether a user's roles allow a change, so that the console's pages offer only the buttons
+ * that work. It protects nothing: the nodes check each request.
  *
  * @module
  */
@@ -58,7 +58,9 @@ function rangesOf(
     .sort((a, b) => a.start < b.start ? -1 : 1);
 }
 
-/** Ranges that overlap or touch count as one. */
+/**
+ * True if the ranges together contain all of `needed`. Ranges that overlap or touch count as one.
+ */
 function covers(sorted: readonly Range[], needed: Range): boolean {
   // No key is empty, so a permission for all keys may begin at "\0".
   let next = needed.start || "\0";

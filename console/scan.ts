@@ -1,8 +1,9 @@
 /**
- * Collects the matches that the nodes find in a folder, with the progress of their scan.
+ * Collects the records that the nodes find when they filter a folder (a prefix), with the progress
+ * of their scan. `scan_view.ts` shows both in the console.
  *
- * A scan that was stopped goes on from its last key, at the revision of that moment. So it holds
- * back no compaction meanwhile, and sees each key at most once.
+ * A scan that was stopped goes on from its last key, and reads the revision that is current by
+ * then. So it holds back no compaction meanwhile, and sees each key at most once.
  *
  * @module
  */
@@ -15,7 +16,10 @@ import { withinQuota } from "../client/indexes/quota_wait.ts";
 export const MATCHES_MAX = 50_000;
 export const MATCHES_BYTES_MAX = 32 * 1024 * 1024;
 
-/** `throttled` waits for the quota. `full` has reached a limit of its matches. */
+/**
+ * A `throttled` scan waits for the database's quota of requests. A `full` scan has reached one of
+ * the two limits above.
+ */
 export type ScanState =
   | "scanning"
   | "throttled"
@@ -26,8 +30,9 @@ export type ScanState =
 
 export interface ScanOptions {
   /**
-   * Lists the matches from a key on, which has one code unit per byte; null for all. After each
-   * response, it reports how many keys were passed, and the key before which no match is left.
+   * Lists the matches from the key `from` on, or all of them for null. Keys have one code unit per
+   * byte. After each response, it calls `onPassed` with the number of keys that the nodes have
+   * tested, and with `cursor`, the key before which no match is left.
    */
   list(options: {
     from: string | null;

@@ -1,6 +1,6 @@
 /**
- * Filters the table of a folder by any field: the form, the progress of the scan, its records, and
- * their download. The URL holds the fields of the form.
+ * Filters the table of a folder (a prefix) on the console's page Keys by any field: the form, the
+ * progress of the scan, its records, and their download. The URL holds the fields of the form.
  *
  * @module
  */
@@ -126,7 +126,9 @@ export function ScanResults(props: ScanProps): ComponentChildren {
     const scan: Scan = new Scan({
       list({ from, ...options }) {
         const records = keysIn({ start: from ?? start, end });
-        // A scan that was continued doesn't know that its first part has found the right type.
+        // The sentence says that the field only had values of other types. After "Continue", the
+        // library has seen only the rest of the folder, so earlier matches prove the sentence
+        // wrong.
         const onOtherTypes = (sentence: string) =>
           scan.found.length === 0 && remarks.push(sentence);
         return listStored(kv, {

@@ -1,10 +1,11 @@
 /**
- * The login of a tab. It lasts until the tab is closed, or until the user signs out in any tab.
+ * The login of a browser tab with the console. It lasts until the tab is closed, or until the user
+ * signs out in any tab.
  *
  * A token can outlive its page: in a duplicated tab, in a tab that shows another site for now, and
- * in a page that the browser keeps for its Back button. So each sign-out leaves a new mark in the
- * storage that all tabs share, and a token counts only with the mark of its sign-in. Each tab then
- * logs its own token out at the nodes (`sign_out.ts`).
+ * in a page that the browser keeps for its Back button. So each sign-out writes a new random _mark_
+ * to `localStorage`, which all tabs share. A tab uses its token only while the mark is the same as
+ * at its sign-in. Each tab then logs its own token out at the nodes (`sign_out.ts`).
  *
  * @module
  */

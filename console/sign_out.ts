@@ -1,6 +1,7 @@
 /**
- * The view between a sign-out and the form for signing in. The browser has forgotten the token
- * already, but a copy of it would keep working until the nodes know that, too.
+ * The console's view between a sign-out and the form for signing in. The browser has forgotten the
+ * token already, but a copy of it would keep working until this view has logged the token out at
+ * the nodes.
  *
  * @module
  */

@@ -1,7 +1,7 @@
 /**
- * The timeline of the History page: bars for the changes of some keys, and marks for the events of
- * the cluster. A click picks a moment, and dragging picks a span. Its two ends are sliders, for the
- * keyboard.
+ * The timeline of the console's page History: bars for the changes of some keys, and marks for the
+ * events of the cluster. A click picks a moment, and dragging picks a span. Its two ends are
+ * sliders, for the keyboard.
  *
  * @module
  */

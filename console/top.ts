@@ -1,5 +1,6 @@
 /**
- * The part of the overview with the busiest keys and the slowest requests, as in `dkv top`.
+ * The part of the console's page Overview with the busiest keys and the slowest requests, as in
+ * `dkv top`.
  *
  * @module
  */

@@ -1,5 +1,5 @@
 /**
- * Sizes, times and words as the pages show them.
+ * Sizes, times and words as the console's pages show them.
  *
  * @module
  */
@@ -24,7 +24,10 @@ export function bytesOf(text: string): number {
   return bytes;
 }
 
-/** Reads the seconds that the user has typed for `what`. A node would state its limit in ms. */
+/**
+ * Converts the seconds that the user has typed to milliseconds. `what` names them in the error. The
+ * limit is checked here, because a node's error would state it in milliseconds.
+ */
 export function msOf(seconds: string, what: string): number {
   const max = CLIENT_LIMITS.leaseTtlMsMax / 1000;
   const number = Number(seconds);

@@ -1,6 +1,6 @@
 /**
- * Forms whose fields are parameters of the URL, so that a filter has a link and a place in the
- * browser's history.
+ * Forms of the console whose fields are parameters of the URL, so that a filter has a link and a
+ * place in the browser's history.
  *
  * @module
  */

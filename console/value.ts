@@ -1,9 +1,10 @@
 /**
- * Shows one value, compares two, and edits one.
+ * The console's components that show one value, compare two, and edit one.
  *
  * The editor warns before it saves invalid JSON over valid JSON, and asks before an unsaved edit is
- * left. If the key was deleted meanwhile, Overwrite creates it with its old TTL, or says that it
- * won't expire. Rename fails if the new key exists or is in another shard.
+ * left. If somebody has changed the key meanwhile, the editor shows the conflict, and offers the
+ * button Overwrite. If the key was deleted, Overwrite creates it with its old TTL, or the editor
+ * says that it won't expire.
  *
  * @module
  */
@@ -171,7 +172,10 @@ interface Saving {
   readonly lease: LeaseOrDeadline;
 }
 
-/** Writes a value, unless the key has changed since it was `seen`. */
+/**
+ * Writes a value, unless the key has changed since it was `seen`. Returns the conflict in that
+ * case, and otherwise null.
+ */
 async function save(
   mine: Value,
   { seen, lease, database }: Saving,
@@ -257,6 +261,7 @@ export function ValueEditor({ entry, database, onClose }: EditorProps): VNode {
 /** Throws if an edit damages a value of Deno KV. */
 function checkDenoKv(before: Value, after: Value): void {
   if (denoKvText(before) === null) return;
+  // The first byte says how the value is encoded.
   if (denoKvText(after) !== null && after.value[0] === before.value[0]) return;
   throw new Error(
     "Not saved: programs that use Deno KV could not read these bytes as the same kind of value.",

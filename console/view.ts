@@ -1,6 +1,7 @@
 /**
- * The building blocks of all pages: elements, loading data, and the states of a view. Text only
- * ever becomes a text node, never markup.
+ * The building blocks of all pages of the web console, which uses Preact: elements, loading data,
+ * and the states of a view. Text only ever becomes a text node, never markup, so that stored data
+ * can't inject HTML.
  *
  * @module
  */
@@ -144,7 +145,10 @@ export function useAttempt(firstProblem = "") {
   return { handler, alert, isBusy: problem === null };
 }
 
-/** The message of an error. After a duplicate, a link opens the other key in a new tab. */
+/**
+ * The message of an error. After a duplicate in a unique index, a link opens the other key in a new
+ * tab.
+ */
 function problemOf(error: Error): ComponentChildren {
   const key = hasCode(error, "UNIQUE_VIOLATION") && error.violation?.otherKey;
   if (!key) return explained(error).message;

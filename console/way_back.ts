@@ -1,5 +1,6 @@
 /**
- * The link with which a user takes back a delete of many keys, or a revert.
+ * The _way back_ that the console's dialogs show after a delete of many keys, or after a revert: a
+ * link to the page History with the period of that change, where the user can revert it.
  *
  * @module
  */
@@ -10,7 +11,10 @@ import type { Bytes } from "./api.ts";
 import { href } from "./location.ts";
 import { tags } from "./view.ts";
 
-/** Encloses all batches of a change. Times are in Unix milliseconds, by the clocks of the nodes. */
+/**
+ * A period that encloses all writes of a change. Times are in Unix milliseconds, by the clocks of
+ * the nodes.
+ */
 export interface ChangePeriod {
   readonly database: string;
   /** One key, which then counts instead of `prefix`. */
