@@ -21,7 +21,7 @@ import { Endpoints } from "../../../client/transport/endpoints.ts";
 import { Users } from "../../../client/users.ts";
 import { INDEXES_SCAN } from "../../../proto/generated/kvstore_client.ts";
 import { Expiry } from "../../../store/deletes/expiry.ts";
-import { wrap } from "../../costs/counters.ts";
+import { observe, wrap } from "../../costs/counters.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { asUserOf, clientSteps, rejectsWith } from "../helpers.ts";
@@ -52,11 +52,28 @@ async function readsDuring(run: () => Promise<unknown>): Promise<string[]> {
   return sent;
 }
 
+/**
+ * Makes each watch ask until its node confirms that it is up to date. On a busy machine, a watch
+ * can fall behind or open again at any time, and its views would then send all their reads.
+ */
+function awaitConfirmations(): Disposable {
+  return wrap(
+    ShardWatch.prototype,
+    "confirm",
+    (confirm, _, { signal }) =>
+      eventually(
+        "a confirmation",
+        async () => signal.aborted ? null : await confirm() ?? false,
+      ),
+  );
+}
+
 /** Views that first read the key `step/n`, which {@linkcode Steps.next} changes. */
 class Steps<Result> implements AsyncDisposable {
   results: Result[] = [];
   readonly #kv: Client;
   readonly #views: (AsyncIterator<[string | null, Result]> & AsyncDisposable)[];
+  readonly #wrappers = new DisposableStack();
   #step = 0;
 
   constructor(kv: Client, reads: TxFunction<Result>[]) {
@@ -75,12 +92,22 @@ class Steps<Result> implements AsyncDisposable {
    * Changes a key that all views read, in one transaction with `write`, and waits for their next
    * results. Returns the reads that the views have sent to the node for these results.
    */
-  async next(write = (_: Tx): unknown => null): Promise<string[]> {
+  async next(write?: (tx: Tx) => unknown): Promise<string[]> {
     const step = `${++this.#step}`;
+    let heard = 0;
+    using _heard = observe(ShardWatch.prototype, "take", (_, change) => {
+      if (change?.key === "step/n") heard = change.revision;
+    });
     await this.#kv.transaction(async (tx) => {
       tx.put("step/n", step);
-      await write(tx);
+      await write?.(tx);
     });
+    if (write !== undefined) {
+      // A view that heard of `write` first would choose its revision without reading `step/n`, and
+      // send that read separately.
+      const { modRevision } = (await this.#kv.get("step/n"))!;
+      await eventually("the change of step/n", () => heard === modRevision);
+    }
     return await readsDuring(async () => {
       const all = await Promise.all(this.#views.map((view) => view.next()));
       assertEquals(all.filter(({ value }) => value[0] !== step), []);
@@ -95,9 +122,11 @@ class Steps<Result> implements AsyncDisposable {
       () => `${count} reads, not ${sent}`,
       async () => (sent = await this.next()).length === count,
     );
+    this.#wrappers.use(awaitConfirmations());
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    using _wrappers = this.#wrappers;
     for (const view of this.#views) await view[Symbol.asyncDispose]();
   }
 }
