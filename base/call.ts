@@ -1,18 +1,22 @@
 /**
- * What the layers below the protocols know about the call of a client.
+ * What a node's reads and writes know about the client's call that they serve, whichever protocol
+ * has brought the call: whether it is cancelled, where it comes from, and how long it may wait.
  *
  * @module
  */
 
 import type { OutputBudgets } from "./resources/resources.ts";
 
-/** The call of a client that a read is for. */
+/** The call of a client that a read or a write is for. */
 export interface CallHandle {
   /** True if the client doesn't need the result any more. */
   readonly cancelled: boolean;
   /** The budgets for the unread responses on the call's connection; undefined if unknown. */
   readonly output?: OutputBudgets;
-  /** True for gRPC-Web and JSON. A browser may have sent such a request twice, unnoticed. */
+  /**
+   * True for gRPC-Web and JSON. A browser may send such a request twice without telling its
+   * program, which matters when a node refuses a write (`service/refusals.ts`).
+   */
   readonly isPlainHttp?: boolean | undefined;
   /** The address at the other end of the connection, with its port. */
   getPeer?(): string;

@@ -1,9 +1,11 @@
 /**
  * Makes `instanceof` recognize dkv's errors from every copy of the package. A bundler or a package
- * manager may load the client twice. Without this module, a program would miss the errors of a
- * shared client, and a queue would retry a job whose handler has thrown the other `GiveUpError`.
+ * manager may load the client twice. Without this module, a program wouldn't recognize the errors
+ * of a client that the other copy has created, and a queue would retry a job whose handler has
+ * thrown the other copy's `GiveUpError`.
  *
- * Such a class names itself in the static field `dkvClass`, because a minifier changes `name`.
+ * A class takes part by naming itself in the static field `dkvClass`, because a minifier changes
+ * `name`.
  *
  * @module
  */

@@ -2,7 +2,8 @@
  * Notices when the whole process was frozen: by SIGSTOP, with its container, or with its virtual
  * machine. To the main thread, a freeze during an fsync looks just like a slow disk. So a second
  * thread, the watchdog, counts the time in which it runs. A slow disk or a busy event loop doesn't
- * stop the watchdog, and a freeze does.
+ * stop the watchdog, and a freeze does. The watchdog sleeps, and adds to its count each time that
+ * it wakes. One such round is a _step_ of the watchdog.
  *
  * A freeze concerns the whole process, so all nodes in a process share one watchdog. The watchdog
  * also tells other nodes that this process is slow rather than frozen: see `pulse.ts`.

@@ -32,6 +32,10 @@ export interface Status {
   readonly trailers?: Readonly<Record<string, string>>;
 }
 
+/**
+ * A gRPC method: its path, whether each side streams, and its codecs. The names are those of
+ * grpc-js.
+ */
 export interface MethodDefinition {
   readonly path: string;
   readonly requestStream: boolean;
@@ -40,6 +44,7 @@ export interface MethodDefinition {
   responseSerialize(response: unknown): Uint8Array | Encoded;
 }
 
+/** A server on which a service registers the handlers of its methods. */
 export interface MethodServer<Call> {
   /** Replaces an earlier handler of the same path. */
   offer(method: MethodDefinition, handler: (call: Call) => void): void;

@@ -16,7 +16,10 @@ import { show } from "./json_schema.ts";
 import { allSteps } from "./resources/scheduler.ts";
 import { UNMETERED } from "./resources/work.ts";
 
-/** Likely causes, by the text from the last token before a mistake on. */
+/**
+ * The likely causes of a mistake. Each pattern is tested on the rest of the file, starting at the
+ * last visible character before the mistake.
+ */
 const CAUSES: readonly (readonly [RegExp, string])[] = [
   [/^,\s*[\]}]/, "remove the comma after the last item"],
   [/^.?\s*(\/[/*]|#)/, "JSON has no comments"],

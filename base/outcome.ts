@@ -1,6 +1,10 @@
 /**
  * Errors for an operation that consists of several calls. Once one call has changed something, the
- * operation must not fail with an error whose `noEffect` is true, even if a later call does.
+ * operation must not fail with an error whose `noEffect` is true, even if a later call does:
+ * `DkvError.noEffect` promises the program that nothing was changed.
+ *
+ * Here, an _operation_ is a whole task, such as the delete of a range in batches, and a _step_ is
+ * one of its calls.
  *
  * @module
  */

@@ -18,9 +18,10 @@
  * timeout would delay every failover.
  *
  * The price: a slow node keeps all its groups, so their requests wait even if another node has
- * time. If a node computes for ever, or a replica fails on a slow node, the election can take 10 s
- * to begin. A write that takes longer than that to reach a majority, such as 8 MB at 500 KB a
- * second, needs a higher `electionTicksMin`.
+ * time. Pulses put an election off for up to about 10 s with the default settings
+ * (`replicate/silence.ts`). So if a node computes for ever, or a replica fails on a slow node, the
+ * election can take that long to begin. A write that takes longer than that to reach a majority,
+ * such as 8 MB at 500 KB a second, needs a higher `electionTicksMin`.
  *
  * @module
  */
@@ -55,7 +56,7 @@ const IS_ANSWERED = 2;
 const IS_CLOSED = 3;
 const SLOTS = 4;
 
-/** What the watchdog has measured in one of its steps. */
+/** What the watchdog has measured in one _step_: the time since it last woke from its sleep. */
 export interface WatchdogStep {
   /** Unix time, the only clock that threads have in common. A jump of it costs a few pulses. */
   readonly wallMs: number;

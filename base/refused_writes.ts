@@ -101,9 +101,9 @@ function refusalOrThrow(error: unknown): DkvError {
 }
 
 /**
- * Groups of keys, in which each group waits for a value of the next group. The keys of one group
- * wait for each other. This is the stack of the path-based search for strongly connected components
- * (Gabow, 2000).
+ * A chain of groups of keys. Each group waits until the next group gives up a unique value. The
+ * keys of one group wait for each other, so they must be written in one transaction. This is the
+ * stack of the path-based search for strongly connected components (Gabow, 2000).
  */
 class WaitPath {
   readonly #groups: Key[][] = [];

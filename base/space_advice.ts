@@ -1,6 +1,7 @@
 /**
  * What errors and warnings about a lack of space advise. An operator who sees few keys on a full
- * disk doesn't think of their old versions, and would delete data that takes no space.
+ * disk doesn't think of their old versions, and would delete current keys, which frees hardly any
+ * space.
  *
  * @module
  */

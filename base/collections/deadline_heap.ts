@@ -1,7 +1,9 @@
 /**
- * Sorts the keys that have a TTL by their deadlines, so that a mirror finds the next
- * key to expire without a search. It is a binary heap of ids: small integers that the owner gives
- * its keys. It takes 16 bytes per key, in typed arrays, which the garbage collector doesn't visit.
+ * Sorts the keys that have a TTL by their deadlines, so that a mirror finds the next key to expire
+ * without a search. A mirror is a client's local copy of some keys (`client/recipes/mirror.ts`).
+ *
+ * It is a binary heap of ids: small integers that the owner gives its keys. It takes 16 bytes per
+ * key, in typed arrays, which the garbage collector doesn't visit.
  *
  * @module
  */

@@ -13,7 +13,10 @@ import { type Meter, WORK } from "../resources/work.ts";
 
 export interface ParseOptions {
   readonly meter: Meter;
-  /** False if an object that has `size` fields so far may lose this field. Default: true. */
+  /**
+   * Returns false if the parser may leave this field out of an object that has `size` fields so
+   * far. Default: true.
+   */
   readonly keeps?: (name: string, size: number) => boolean;
 }
 
@@ -107,7 +110,8 @@ function* objectOf(
     }
   }
   if (meter(WORK.lookup)) yield;
-  // `JSON.parse` lays the object out, compactly and also with special names.
+  // `JSON.parse` creates the object with all its names, and null for each value. Such an object is
+  // compact in memory, and has even `__proto__` as an ordinary field.
   const layout = [...fields.keys()].map((name) =>
     `${JSON.stringify(name)}:null`
   );

@@ -11,7 +11,10 @@ import { MIB } from "../limits.ts";
 
 /** Even a throttled volume in a cloud writes this fast. */
 const BYTES_PER_MS_MIN = 20 * MIB / 1000;
-/** A sync that took longer was a hang, and says nothing about the next sync. */
+/**
+ * The longest time that counts as usual. A sync that took longer was a hang, and says nothing about
+ * the next sync.
+ */
 const USUAL_MS_MAX = 5000;
 
 /** What the disk has to do for one entry of the list. */

@@ -1,5 +1,6 @@
 /**
- * A growing buffer for bytes that are written once and taken as a whole. The memory is reused.
+ * A growing buffer for bytes that are written once and taken as a whole, such as the frames that an
+ * HTTP/2 connection sends next. The memory is reused.
  *
  * @module
  */
@@ -110,6 +111,7 @@ export class ByteBuffer {
   }
 }
 
+/** Reads an unsigned big-endian integer of four bytes. */
 export function uint32(bytes: Uint8Array, at: number): number {
   return (bytes[at]! << 24 | bytes[at + 1]! << 16 | bytes[at + 2]! << 8 |
     bytes[at + 3]!) >>> 0;

@@ -48,6 +48,9 @@ import { uint32 } from "./byte_buffer.ts";
  */
 const OUTPUT_BYTES_MAX = 4 * OUTPUT_BYTES;
 
+/**
+ * `Owner` is the type of the object that the application attaches to each stream, such as a call.
+ */
 export class Http2Connection<Owner> {
   /**
    * The size to which this end renews the peer's windows. It starts as

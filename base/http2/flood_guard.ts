@@ -10,7 +10,7 @@
 
 import { ConnectionError, ENHANCE_YOUR_CALM } from "./frame.ts";
 
-/** The most nuisances that the peer may send between two ticks. */
+/** The most nuisances that the peer may send between two calls of `tick`: in about a second. */
 const NUISANCES_MAX = 10_000;
 /**
  * A stream that the peer cancels, or makes this end reset, counts as this many nuisances, because

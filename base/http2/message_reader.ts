@@ -57,7 +57,10 @@ const NO_BYTES: Uint8Array = new Uint8Array(0);
 export class MessageReader {
   /** Provides the buffers of messages that arrive in pieces. No two messages share a buffer. */
   allocator: Allocator = allocate;
-  /** True while the sender is being stopped. The reader then reserves little for further bytes. */
+  /**
+   * The server sets this while flow control holds the sender back. The reader then reserves little
+   * memory for the rest of the message, which won't arrive soon.
+   */
   isThrottled = false;
   readonly #bytesMax: number;
   readonly #decompress: Decompress;

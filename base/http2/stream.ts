@@ -1,5 +1,7 @@
 /**
- * The streams of an HTTP/2 connection, and what happens on them.
+ * The state of one stream of an HTTP/2 connection, and the events that `connection.ts` reports to
+ * its application, such as a node's server or the client's transport. A _tick_ here is about a
+ * second.
  *
  * @module
  */
@@ -31,7 +33,7 @@ export interface Http2Limits {
  */
 const PROGRESS_PER_TICK = 1 / 16;
 
-/** A stream of a connection. `owner` is for the application. */
+/** A stream of a connection. In `owner`, the application keeps its own object for the stream. */
 export class Http2Stream<Owner> {
   readonly id: number;
   owner: Owner | null = null;

@@ -13,7 +13,10 @@
 export const POOLED_BYTES_MIN = 48 * 1024;
 /** The total size of the buffers that the pool keeps. */
 const SPARE_BYTES_MAX = 32 * 1024 * 1024;
-/** A spare is freed when it has been unused for one whole period of this many ticks. */
+/**
+ * A spare is freed when it has been unused for one whole period of this many calls of
+ * `dropIdleSpares`.
+ */
 const PERIOD_TICKS = 10;
 
 /** Returns an array of at least `bytes` bytes, with any contents. */

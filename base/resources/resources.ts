@@ -87,14 +87,20 @@ export class NodeResources {
    * that their memory doesn't add up.
    */
   readonly collectingReads = new Budget(1);
-  /** The same for sorts of many keys, and for the reads that need more than a short turn. */
+  /**
+   * A second such slot, for sorts of many keys, and for reads that have had `collectingReads` for
+   * too long while other reads wait (`service/read_queue.ts`).
+   */
   readonly longReads = new Budget(1);
   /**
    * The memory of the sorted lists of keys, which sorted responses keep until their clients have
    * read them.
    */
   readonly sortedKeyBytes: Budget;
-  /** Unread responses to unauthenticated clients. Users never wait for these. */
+  /**
+   * Unread responses to unauthenticated clients. They have a budget of their own, so that clients
+   * with a login never wait for them.
+   */
   readonly unauthenticatedBytes = new Budget(
     LIMITS.unauthenticatedUnsentBytesMax,
   );
@@ -172,7 +178,7 @@ export class GroupBudgets {
   /** Reads that wait for their read index. */
   readonly reads: Budget;
   readonly watches: Budget;
-  /** The ends of jobs that haven't been sent to the programs that wait for them. */
+  /** The results of queues' jobs that haven't been sent to the programs that wait for them. */
   readonly resultBytes: Budget;
   /**
    * Slots for callers that seem to lack a permission. Such a caller waits until this node has

@@ -7,6 +7,9 @@
  *   slice: step, step, step ─▶ pause, if the priority has a share ─▶ sockets are read ─▶ slice …
  * ```
  *
+ * A _job_ here is one piece of long work, such as a large read, which runs as a series of steps.
+ * Each job has a priority (`POLICIES`).
+ *
  * Each priority has its own slices, so no priority starves another. A priority with a _share_, such
  * as 25%, pauses after each slice for long enough to use only that share of the time.
  *
@@ -61,7 +64,7 @@ const SLICE_MS_MAX = 20;
 const WEIGHT = 1 / 16;
 /** The time that is charged for a step if the clock stands still, as in the simulator. */
 const UNTIMED_STEP_MS = 0.25;
-/** The most refunded time that a priority can save up. */
+/** The most time that a priority can save up from {@linkcode Scheduler.refund}. */
 const REFUND_MS_MAX = 200;
 
 /** The pause of a priority that may use all of the time: none, except after a very long slice. */
@@ -92,7 +95,10 @@ const POLICIES = {
   backup: { sliceMs: 2, pauseMs: /* @__PURE__ */ share(4) },
   /** The regular verification of the journal. */
   verification: { sliceMs: 2, pauseMs: /* @__PURE__ */ share(VERIFY_PERCENT) },
-  /** The regular check of the key indexes, which takes longer than reading their files. */
+  /**
+   * The regular check of the stores' indexes of keys (`store/key_index/`), which takes longer than
+   * reading their files.
+   */
   keyCheck: { sliceMs: 2, pauseMs: /* @__PURE__ */ share(4) },
   /** All work for connections without a valid login. */
   unauthenticated: { sliceMs: 1, pauseMs: /* @__PURE__ */ share(10) },
@@ -122,8 +128,9 @@ export interface JobOptions {
 export class Scheduler {
   readonly clock: Clock;
   /**
-   * Each step has its own time for reads. All work outside of steps shares one such allowance,
-   * which is only renewed in a later iteration of the event loop.
+   * Limits the time for reads of the disk (`step_timer.ts`). Each step has its own allowance. All
+   * work outside of steps shares one such allowance, which is only renewed in a later iteration of
+   * the event loop.
    */
   readonly timer: StepTimer = new StepTimer(
     STEP_READ_MS,

@@ -1,20 +1,25 @@
 /**
- * Tells long work when its step has spent too much time on reads. A step does a fixed amount of
- * work (`work.ts`), but with a cold cache on a slow disk, each of its lookups takes milliseconds.
+ * Tells long work when its step has spent too much time on reads of the disk. A step does a fixed
+ * amount of work (`work.ts`), but with a cold cache on a slow disk, each of its lookups takes
+ * milliseconds.
  *
  * A node has one timer. The disk adds the time of its reads, and the scheduler gives each step a
- * new allowance. The timer has no clock, so the store stays pure. It differs between replicas: it
- * may decide where work pauses, but never a replicated result.
+ * new _allowance_: the time for which the step may read. The timer only adds up these times, so the
+ * store that asks it needs no clock. The sums differ between replicas, so the timer may decide
+ * where work pauses, but never a replicated result.
  *
  * A step ends after 10 ms of reads, however little it has done. Generators learn that from their
- * meter (`work.ts`); only code that can't yield, such as the visit of a page, asks the timer
- * itself. Counts and searches in the key index add an estimate of their time, which depends on this
- * replica's layers (`store/lsm/layer.ts`). Their units of work can't, because all replicas must
- * count the same work.
+ * meter (`work.ts`); only code that can't yield, such as a callback that visits the keys of a page,
+ * asks the timer itself.
  *
- * A command only pauses, and then goes on to the same key as on every other replica. A page of the
- * store may end early, but lists and ranges go on to their limit. A watcher may get a revision in
- * several parts, which etcd's API joins unless the watch allows fragments.
+ * Counts and searches in the store's index of keys also add an estimate of their time, which
+ * depends on how many layers that index has on this replica (`store/lsm/layer.ts`). Their units of
+ * work can't depend on the layers, because all replicas must count the same work.
+ *
+ * When the time is up, a command only pauses, and later goes on to the same key as on every other
+ * replica. A page of keys that the store returns may end early, but a list or a range then reads
+ * further pages, up to its limit. A watcher may get a revision in several parts, which etcd's API
+ * joins unless the watch allows fragments.
  *
  * @module
  */

@@ -13,7 +13,10 @@
 export const WORK = {
   /** Writing or deleting a key or an entry of an index, or reading a row from the disk. */
   row: 1,
-  /** Finding a key in the key index, or preparing one operation of a transaction. */
+  /**
+   * Finding a key in the store's index of keys (`store/key_index/`), or preparing one operation of
+   * a transaction.
+   */
   lookup: 1 / 2,
   /** Passing a key in a range. */
   visit: 1 / 32,

@@ -6,7 +6,10 @@
  * @module
  */
 
-/** Use it through `timer.ts`. On Node, Bun and Deno, `node_timers.ts` replaces its members. */
+/**
+ * Use it through `timer.ts`. On Node, Bun and Deno, `client/transport/node_timers.ts` replaces its
+ * members.
+ */
 export const realTime = {
   setTimeout,
   clearTimeout,

@@ -1,5 +1,7 @@
 /**
- * Whom a certificate belongs to: a node, a user, or neither.
+ * Whom a certificate belongs to: a node, a user, or neither. A node's certificate has the URI
+ * `dkv:node:ID` among its alternative names. In any other certificate, the common name is the name
+ * of a user.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
- * The program of the watchdog thread of `../freezes.ts`. In each step, the watchdog counts the time
- * in which it has run, and sends the pulses that are due (`../pulse.ts`).
+ * The program of the watchdog thread of `../freezes.ts`. In each _step_, the watchdog sleeps
+ * briefly, counts the time in which it has run, and sends the pulses that are due. A pulse tells
+ * another node that this node is running, although its messages are late (`../pulse.ts`).
  *
  * @module
  */

@@ -1,7 +1,9 @@
 /**
- * The connection on which the watchdog thread sends pulses to one node (see `../pulse.ts`). The
- * connection uses Deno's own sockets and dkv's HTTP/2, because grpc-js or `node:tls` in a second
- * thread would cost each node many megabytes.
+ * The connection on which the watchdog thread sends pulses to one node. A pulse is a small gRPC
+ * call that says that this node is running, although its messages are late (`../pulse.ts`).
+ *
+ * The connection uses Deno's own sockets and dkv's HTTP/2, because grpc-js or `node:tls` in a
+ * second thread would cost each node many megabytes.
  *
  * @module
  */
@@ -82,7 +84,8 @@ export class PulseConnection {
       const length = await socket.read(buffer);
       if (length === null) return;
       const events = this.#http.receive(buffer.subarray(0, length));
-      // A refusal has only headers.
+      // Only a response with a message is an answer. If the other node refuses the call, it sends
+      // only headers.
       if (events.some(({ type }) => type === "data")) onAnswer();
       this.#flush();
     }
