@@ -1,7 +1,9 @@
 /**
- * Raft as a pure, synchronous state machine. `cluster/group/group.ts` passes inputs to
- * {@linkcode Replica.step} and performs the effects that it returns. It uses no I/O and no clock,
- * and all randomness comes from a seed, so the same inputs always produce the same effects.
+ * Raft as a pure, synchronous state machine. It is called the _core_, and the class that drives it
+ * is called the _group_ (`cluster/group/group.ts`). The group passes inputs to
+ * {@linkcode Replica.step}, and performs the effects that the core returns. A _step_ here is one
+ * such call. The core uses no I/O and no clock, and all randomness comes from a seed, so the same
+ * inputs always produce the same effects.
  *
  * This module compares terms, holds elections and changes roles. It passes the replication of the
  * log on to `replicate/leader.ts` and `replicate/follower.ts`.
@@ -280,6 +282,7 @@ export class Replica implements ReplicaStatus {
       this.#outbox.emit({ type: "readLost", id });
     }
     if (this.#leading !== null) return this.#leading.tick();
+    // The timeout of an election grows while this replica waits for its disk: see `election.ts`.
     const isElecting = this.#leader === null && this.#role !== "preCandidate";
     if (isElecting && !this.#termAndVote.isDurable) {
       this.#election.noteWaitForDisk();
@@ -493,9 +496,9 @@ export class Replica implements ReplicaStatus {
     const { from, preVote, lastIndex, lastTerm } = message;
     if (preVote && this.#role === "preCandidate" && this.#election.isEarly) {
       // When the leader dies, all followers lose its connection and campaign at the same moment,
-      // which would split the votes. So the lower-ranked of two rivals gives up. The other asks
-      // again, because the rival may have ignored the first request while it still heard the
-      // leader.
+      // which would split the votes. So one of two rivals gives up (see `#outranks`). The winner
+      // asks for the vote again, because the loser may have ignored the first request while it
+      // still heard the leader.
       if (this.#outranks(message)) return this.#requestVote(from, "preVote");
       this.#becomeFollower(this.term, null);
     }

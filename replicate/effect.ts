@@ -1,6 +1,7 @@
 /**
- * The inputs and effects of the Raft core (`replicate.ts`). The group performs the effects strictly
- * in order. One Ready cycle of the group:
+ * The inputs and effects of the Raft core (`replicate.ts`), which does no I/O itself. The class
+ * `Group` (`cluster/group/group.ts`), called "the group" here, passes each input to `Replica.step`,
+ * and performs the returned effects strictly in order. One Ready cycle of the group:
  *
  * ```text
  *   step(input) … step(input) step(flush)   persist: write to the journal; send: send right away
@@ -132,10 +133,11 @@ export type Input =
     readonly type: "flush";
     readonly announceCommit: Index;
     /**
-     * If true, the leader sends entries only to the followers that were in the last majority, which
-     * is enough to commit and saves messages. It still sends them to a follower that is catching
-     * up or lacks many entries, and to all followers if heartbeats are due or a transfer is in
-     * progress. A flush without this option sends all withheld entries. Default: false.
+     * If true, the leader sends entries only to the followers that were in the last majority that
+     * committed an entry, which is enough to commit and saves messages. It still sends them to a
+     * follower that is catching up or lacks many entries, and to all followers if heartbeats are
+     * due or a transfer is in progress. A flush without this option sends all withheld entries.
+     * Default: false.
      */
     readonly isThrifty?: boolean;
   }

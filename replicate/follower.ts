@@ -3,6 +3,9 @@
  * heartbeats and snapshots (Raft thesis, 3.5 and 5.1). `replicate.ts` has checked before that each
  * append and heartbeat comes from the leader of the current term.
  *
+ * The follower does no I/O. It emits effects (`effect.ts`), which "the group" performs: the class
+ * `Group` in `cluster/group/group.ts`.
+ *
  * @module
  */
 
@@ -25,7 +28,10 @@ interface FollowerHost {
   readonly outbox: Pick<Outbox, "emit" | "sendWhenDurable">;
 }
 
-/** Handles the messages of leaders. It outlasts terms, as the installation of a snapshot may. */
+/**
+ * Handles the messages of leaders. One object serves all terms, because the term may change while a
+ * snapshot is being installed.
+ */
 export class Follower {
   readonly #host: FollowerHost;
   /**

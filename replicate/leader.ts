@@ -10,6 +10,10 @@
  * sends it at once, because a follower that starts late to apply them also acknowledges the next
  * entry late.
  *
+ * A _thrifty_ flush also saves messages: it sends new entries only to the _prompt_ followers, which
+ * were in the last majority that committed an entry. `cluster/group/thrifty_sends.ts` decides when
+ * the commit index and the entries may wait.
+ *
  * @module
  */
 
@@ -181,8 +185,8 @@ export class Leader {
       const needsRound = follower.lacksRound && this.#reads.count > 0 &&
         (this.#confirmers?.includes(id) ?? true);
       if (this.#isHeartbeatDue || needsRound) this.#sendHeartbeat(id, follower);
-      // A follower that is catching up gets entries anyway. With only one full set of appends for
-      // each heartbeat, that follower might never catch up.
+      // A follower that is catching up gets entries anyway. Otherwise, it would get only as many
+      // appends per heartbeat as may be in flight at once, and might never catch up.
       const isBehind = follower.isBehind ||
         this.#host.log.lastIndex - follower.next >= WITHHELD_ENTRIES_MAX;
       if (!mayWithhold || follower.isPrompt || isBehind) {
@@ -532,8 +536,8 @@ export class Leader {
         configuration: leaveJoint(configuration),
       });
     } else if (!isVoter(configuration, id)) {
-      // Tell a transferee to campaign at once, so that the group doesn't wait for an election
-      // timeout.
+      // Tell the voter with the longest log to campaign at once, so that the group doesn't wait for
+      // an election timeout.
       const transferee = this.#mostAdvancedVoter();
       if (transferee !== null) {
         this.#host.outbox.send(transferee, { type: "timeoutNow" });

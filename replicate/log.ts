@@ -1,6 +1,8 @@
 /**
  * The replicated log as the Raft core uses it: recent entries in memory, older ones read through
- * {@linkcode LogStorage}, and the indexes that advance over them.
+ * {@linkcode LogStorage}, and the indexes that advance over them. The log writes nothing itself:
+ * the core tells "the group" (`cluster/group/group.ts`) in _effects_ what to write and to apply,
+ * and the group reports when it has done so (`effect.ts`).
  *
  * ```text
  *   base   applied  applying   commit            lastIndex

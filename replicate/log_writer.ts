@@ -1,7 +1,8 @@
 /**
- * Changes the log and the history of configurations together. A configuration is in effect as soon
- * as its entry is in the log (Raft thesis, 4.1). If the log changed alone, a replica would count
- * majorities by a configuration that its log doesn't have.
+ * Changes the Raft log and the history of configurations (`members.ts`) together. A configuration
+ * lists the members of the group, and is in effect as soon as its entry is in the log (Raft thesis,
+ * 4.1). If the log changed alone, a replica would count majorities by a configuration that its log
+ * doesn't have.
  *
  * @module
  */

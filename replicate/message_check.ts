@@ -1,6 +1,7 @@
 /**
  * Recognizes messages that no correct replica sends. The Raft core asserts its invariants, and
- * would stop this node; a message from a defective or hostile node must not do that.
+ * would stop this node; a message from a defective or hostile node must not do that. So
+ * `cluster/group/group.ts` checks each message here, before the core gets it.
  *
  * The checks find only messages that contradict this replica's state. An attacker who poses as a
  * member can still disturb the cluster, for example by winning an election.

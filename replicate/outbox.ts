@@ -1,6 +1,7 @@
 /**
- * Collects the effects of one step of the Raft core, and decides which messages must wait for the
- * disk.
+ * Collects the effects of one call of `Replica.step` (`replicate.ts`), and decides which messages
+ * must wait for the disk. An _effect_ is an action, such as a write or a send, that the Raft core
+ * leaves to "the group": the class `Group` in `cluster/group/group.ts`.
  *
  * @module
  */

@@ -1,7 +1,8 @@
 /**
- * Counts for how long a replica has waited for another member. The wait begins anew whenever the
- * member's node is known to be slow rather than dead, but only up to a limit: a node can run while
- * its replica never sends anything again.
+ * Counts for how long a replica has waited for another member. The member is _excused_, and the
+ * wait begins anew, whenever the member's node is known to be slow rather than dead
+ * (`base/pulse.ts`). But that has a limit, because a node can run while its replica never sends
+ * anything again.
  *
  * @module
  */

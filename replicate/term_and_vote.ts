@@ -3,6 +3,9 @@
  * before another replica hears of them. Otherwise, the replica could forget them in a crash, and
  * then vote twice in one term, or accept entries from a leader that has been replaced.
  *
+ * The core doesn't write them itself. It returns them as the _hard state_ in a "persist" effect
+ * (`effect.ts`), and "the group" (`cluster/group/group.ts`) reports when they are durable:
+ *
  * ```text
  *   advanceTo, voteFor ──▶ changed ──emit──▶ in a "persist" effect ──persisted──▶ durable
  * ```
