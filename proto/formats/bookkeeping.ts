@@ -8,6 +8,9 @@
  *                 BOOKKEEPING  kind   path
  * ```
  *
+ * The _path_ is the name under which programs know the queue or the lock. Erasing a tenant _closes_
+ * it to new keys (`store/deletes/closed_tenants.ts`).
+ *
  * A range that begins among the data also ends there (`endOf` in `store/range.ts`). So lists,
  * counts, watches, deletes and reverts of data never reach bookkeeping, while snapshots, backups
  * and quotas cover bookkeeping like any key. The permissions and the shard of a bookkeeping key are

@@ -10,10 +10,12 @@
  * A `lease` that may be a deadline has the type {@linkcode LeaseOrDeadline}. Ask
  * {@linkcode isLease} or {@linkcode isDeadline} before you use it as either.
  *
- * `store/deadlines/renewals.ts` explains renewals. With this encoding, rows, snapshots, backups and
- * etcd's API carry deadlines without a field of their own, and a write that keeps the lease of a
- * key also keeps its TTL. No lease can be granted with such an id. These ids are negative, and etcd
- * and dkv choose only positive ids.
+ * A renewed deadline is stored apart from its key, under the id of a renewal
+ * (`store/deadlines/renewals.ts`).
+ *
+ * With this encoding, rows, snapshots, backups and etcd's API carry deadlines without a field of
+ * their own, and a write that keeps the lease of a key also keeps its TTL. No lease can be granted
+ * with such an id. These ids are negative, and etcd and dkv choose only positive ids.
  *
  * These ids are too large for JavaScript's numbers, so some generated clients would throw on them.
  * The messages of dkv's own API therefore have a field `expires_at_ms` next to `lease`, and their

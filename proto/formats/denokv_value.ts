@@ -1,6 +1,7 @@
 /**
- * Encodes the values of Deno KV for the store, and decodes the numbers among them. A stored value
- * is one byte with the number of its encoding, followed by its data.
+ * Encodes the values of Deno KV for the store, and decodes the numbers among them, on which Deno
+ * KV's `sum`, `min` and `max` compute. A stored value is one byte with the number of its encoding,
+ * followed by its data.
  *
  * @module
  */

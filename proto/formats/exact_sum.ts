@@ -1,6 +1,7 @@
 /**
- * Adds numbers without rounding, so that a sum doesn't depend on their order. A number counts as
- * its shortest decimal digits, which are the digits that JSON has: 0.1 and 0.2 add up to 0.3.
+ * Adds numbers without rounding, so that a scan's sum (`field_total.ts`) doesn't depend on the
+ * order of the records. A number counts as its shortest decimal digits, which are the digits that
+ * JSON has: 0.1 and 0.2 add up to 0.3.
  *
  * @module
  */
@@ -9,7 +10,10 @@ import { type Decimal, decimalOf } from "./json_wrappers.ts";
 
 /** Fractions with up to this many places are added as integers, which is much faster. */
 const SHORT_PLACES = 6, SHORT_SCALE = 1e6;
-/** Two decimals with up to 15 digits are never the same number. */
+/**
+ * Two decimals with up to 15 digits never round to the same double. So below this limit, millionths
+ * that convert back to a number are exactly the digits of that number.
+ */
 const SHORT_DIGITS_LIMIT = 1e15;
 
 /** The sum is `#whole`, plus `#short` millionths, plus `#digits` divided by 10 to the `#places`. */
@@ -60,6 +64,7 @@ export class ExactSum {
     return fraction === "" ? whole : `${whole}.${fraction}`;
   }
 
+  /** Moves `#whole` and `#short` into the bigint `#digits`. */
   #carry(): void {
     if (this.#whole !== 0) this.#addDigits(BigInt(this.#whole), 0);
     if (this.#short !== 0) this.#addDigits(BigInt(this.#short), SHORT_PLACES);

@@ -1,6 +1,10 @@
 /**
- * The sum, the minimum and the maximum of one field in one group of records. None of them depends
- * on the order of the records, or on how these are divided among calls and shards.
+ * The sum, the minimum and the maximum of one field in one group of records, as in SQL's `GROUP BY`
+ * (`group_totals.ts`). None of them depends on the order of the records, or on how these are
+ * divided among the calls of a scan and the shards.
+ *
+ * Besides plain numbers, a field may have dates, bigints and decimals. JSON holds these in
+ * _wrappers_, such as `{"$numberDecimal":"19.90"}` (`json_wrappers.ts`).
  *
  * @module
  */
@@ -11,7 +15,7 @@ import { parseExactly } from "./json_text.ts";
 import type { JsonDecimal } from "./json_wrappers.ts";
 import { DATE_TYPE, preferredOf, SortableValue } from "./sortable_value.ts";
 
-/** The message `FieldTotal`, as the store and the client have it. */
+/** The message `FieldTotal` of `proto/kvstore.proto`, as the store and the client have it. */
 export interface FieldTotalMessage {
   readonly integerSum: string;
   readonly otherSum?: string | undefined;
@@ -81,6 +85,7 @@ export class FieldTotal {
     if (number > this.#high) this.#high = number;
   }
 
+  /** Adds the total of other records, such as those of another call or shard. */
   join(message: FieldTotalMessage): void {
     const { integerSum, otherSum, min, max, decimalPlaces = -1 } = message;
     this.#hasBigint ||= message.hasBigint;
@@ -152,7 +157,10 @@ export class FieldTotal {
     else this.#sum.add(number);
   }
 
-  /** As in an index, NaN is lower than all other numbers. */
+  /**
+   * Makes a value the minimum or the maximum, if it is beyond them. As in an index, NaN is lower
+   * than all other numbers.
+   */
   #widen(value: SortableValue): void {
     this.#min = extremeOf(this.#min, { value, side: -1 });
     this.#max = extremeOf(this.#max, { value, side: 1 });

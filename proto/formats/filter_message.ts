@@ -1,6 +1,7 @@
 /**
- * The messages of `proto/kvstore.proto` that say what a scan asks of each record, as both the store
- * and the client have them, and their limits.
+ * The messages of `proto/kvstore.proto` that say what a scan asks of each record: the conditions of
+ * its _filter_, and its _totals_, the fields to add up and to group by. The store and the client
+ * both use these types, and check their limits here. The `.proto` file explains each field.
  *
  * @module
  */
@@ -41,7 +42,7 @@ export interface PlanMessage {
   readonly each?: string | undefined;
 }
 
-/** These parts of the message `ScanRequest`. */
+/** The parts of the message `ScanRequest` that apply to each record. */
 export interface FilterMessage extends Conditions {
   readonly totals?: {
     readonly of?: string | undefined;
@@ -53,7 +54,7 @@ export interface FilterMessage extends Conditions {
     | undefined;
 }
 
-/** What a scan adds up, in whichever form the message says it. */
+/** What a scan adds up. The message has either a `plan`, or a single `of` and `groupBy`. */
 export function planOf({ totals = {} }: FilterMessage): PlanMessage {
   const { of, groupBy: field, plan } = totals;
   return plan ?? {

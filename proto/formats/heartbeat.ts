@@ -12,11 +12,11 @@
 /** The metadata that asks for heartbeats, with the value `1`. */
 export const HEARTBEATS_HEADER = "dkv-heartbeats";
 
-/** A node sends a heartbeat after this many silent ticks of a second. */
+/** A node sends a heartbeat after this many silent ticks. These ticks last a second each. */
 export const HEARTBEAT_TICKS = 2;
 
 /**
- * A client gives a call up after more silent ticks of a second than this. The socket alone would
- * not tell: a suspended process keeps its sockets open.
+ * A client gives a call up after more silent ticks than this. The socket alone would not tell: a
+ * suspended process keeps its sockets open.
  */
 export const SILENT_TICKS_MAX = 3 * HEARTBEAT_TICKS;

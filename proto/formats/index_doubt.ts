@@ -1,6 +1,10 @@
 /**
- * The "kind" of a stored record in an index: all that the store can tell about whether a read would
- * give the record other entries than it has. A kind is a text of two parts:
+ * The store indexes a record as it is stored. But a client may change the record when it reads it:
+ * its _upgrades_ convert records of older versions, and its _schema_ fills in defaults. The index
+ * may then disagree with what programs see (`store/indexes/doubts.ts`).
+ *
+ * The "kind" of a stored record in an index is all that the store can tell about such changes. A
+ * kind is a text of two parts:
  *
  * ```text
  *   index    fields ["name", "profile.city"]
@@ -10,9 +14,10 @@
  *            version   gaps
  * ```
  *
- * The version is the record's `$v`. A "gap" is a missing field, which a schema may fill with a
- * default: the number of the path among the fields and conditions of the index, and the depth in
- * that path. A stored null is no gap. Kinds sort by version, and no kind begins with another kind.
+ * The version is the record's field `$v`: the number of upgrades that it has had. A "gap" is a
+ * missing field, which a schema may fill with a default: the number of the path among the fields
+ * and conditions of the index, and the depth in that path. A stored null is no gap. Kinds sort by
+ * version, and no kind begins with another kind.
  *
  * @module
  */

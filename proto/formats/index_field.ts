@@ -1,6 +1,9 @@
 /**
- * How a field of an index says that it sorts downwards. Programs and people write a minus, but in
- * messages and on disk, the field has a suffix:
+ * How the definition of an index (the message `Index` of `proto/kvstore.proto`) says that a field
+ * sorts downwards, or that the index has words for a search.
+ *
+ * For a descending field, programs and people write a minus, but in messages and on disk, the field
+ * has a suffix:
  *
  * ```text
  *   written    in the message `Index`
@@ -12,9 +15,10 @@
  * In a stored index, a minus is part of the property's name. The suffix can't be part of a name,
  * because a path has no empty part.
  *
- * In an index of words, the first value of each entry is a word. So the first field names the
- * texts, as in `subject..body..words`. A node that doesn't know such indexes refuses that field for
- * its empty parts, whereas it would ignore a new member of the message.
+ * In an index of words (`index_words.ts`), the first value of each entry is a word. So the first
+ * field lists the paths of the texts that have these words, as in `subject..body..words`. A node
+ * that doesn't know such indexes refuses that field for its empty parts, whereas it would ignore a
+ * new member of the message.
  *
  * @module
  */

@@ -1,5 +1,6 @@
 /**
- * The entries of an index of words. It is an ordinary index, repeated under each word (`words.ts`):
+ * The entries of an index of words, which finds records by the words in their texts (`search.ts`).
+ * It is an ordinary index, repeated under each word (`words.ts`):
  *
  * ```text
  *   EVERY_RECORD  tuple  key     for each record

@@ -1,7 +1,8 @@
 /**
- * Unicode's normalization, with the same result on every runtime. dkv takes its letters from
- * Unicode 16 (`unicode_classes.ts`), but Bun 1.3 and Deno 2.2 know only Unicode 15.1. A client
- * there would otherwise find other words in a text than the nodes do.
+ * Unicode's normalization, for searches and filters on texts, with the same result on every
+ * runtime. dkv takes its letters from Unicode 16 (`unicode_classes.ts`), but Bun 1.3 and Deno 2.2
+ * know only Unicode 15.1. A client there would otherwise find other words in a text than the nodes
+ * do.
  *
  * So the characters whose normalization is new in Unicode 16 never reach `normalize`. They are
  * decomposed by a table, and are neither composed again nor sorted among other marks.

@@ -201,7 +201,10 @@ export function successorsOf(
   }));
 }
 
-/** The remainder comes first, so that shard `i` of a new database owns the hashes with rest `i`. */
+/**
+ * The remainder is the high part of the position, so that shard `i` of a new database owns the
+ * hashes for which `hash % base` is `i`.
+ */
 function positionOfHash(hash: number, base: number): number {
   return hash % base * INITIAL_WIDTH + hash;
 }

@@ -1,7 +1,9 @@
 /**
  * Finds the records in which two paths of a scan lead through the same array. With `lines.sku` and
- * `lines.count`, a program may mean one line of an order, or any two lines. Only a record shows
- * whether `lines` is an array, so each record is checked.
+ * `lines.count`, a program may mean one line of an order, or any two lines. dkv refuses such a scan
+ * instead of guessing. A program says that it means one line with `some`, whose conditions all
+ * apply to the same element. Only a record shows whether `lines` is an array, so each record is
+ * checked.
  *
  * @module
  */
@@ -19,7 +21,10 @@ import type { PropertyPath } from "./record_fields.ts";
 interface SharedPart {
   readonly path: ScannedPath;
   readonly pair: readonly [PropertyPath, PropertyPath];
-  /** The arrays at this many names or fewer don't count, because `some` has chosen an element. */
+  /**
+   * The length of the path of the enclosing `some`; 0 without any. Arrays on that path don't count,
+   * because `some` has chosen one of their elements.
+   */
   readonly chosen: number;
   /** True if one of the two paths is summed or grouped, for which the error has other advice. */
   readonly isTotaled: boolean;

@@ -15,7 +15,10 @@ import { encodeValue, NULL } from "./index_value.ts";
 import { isContainer, parseExactly } from "./json_text.ts";
 import { type Decimal, decimalOf, unwrap } from "./json_wrappers.ts";
 
-/** The types of values, numbered in the order of an index. The first byte of an encoding has it. */
+/**
+ * The types of values, numbered in the order of an index. The number is the first byte of an
+ * encoded value, minus the byte for null.
+ */
 export const NULL_TYPE = 0,
   BOOLEAN_TYPE = 1,
   NUMBER_TYPE = 2,
@@ -29,7 +32,10 @@ const SORTS_DIFFERENTLY = /[\ud800-\uffff]/;
 /** A number keeps this many digits of a decimal, unless the decimal is extremely large or small. */
 const KEPT = { digits: 15, exponent: 300 } as const;
 
-/** A date that has been parsed before. It may stand for its wrapper in the fields of a record. */
+/**
+ * A date that the store has parsed before (`store/field_columns.ts`). In the fields of a record, it
+ * may take the place of its _wrapper_, the object `{"$date": …}` (`json_wrappers.ts`).
+ */
 export class PickedDate {
   /** The Unix time. */
   ms: number;
@@ -61,7 +67,7 @@ export class SortableValue {
   #isNarrow = false;
 
   /**
-   * Reads an operand, which is a text in Extended JSON.
+   * Reads an _operand_: a value in a filter's condition, given as a text in Extended JSON.
    *
    * @throws {DkvError} INDEX_INVALID, REQUEST_TOO_LARGE
    */

@@ -5,18 +5,21 @@
  * A "declaration" is the prefix of an index, or the path of a queue, with the placeholder instead
  * of a tenant. It belongs to every shard. All keys and paths here are latin1.
  *
- * Declarations outlive their creator, and pass these events:
+ * A declaration stays when the program that made it ends. Below is what happens to declarations in
+ * other events. An _erase_ deletes all that a tenant has, in several steps.
  *
  * - After a split, both successors keep the declarations, their listeners and leases. Each shard
  *   hands out only its own tenants' messages, and trims the other tenants. Running handlers go on,
- *   and an erase follows its tenant. A declared queue's totals begin at 0.
+ *   and an erase goes on in the shard that now has its tenant. A declared queue's totals begin at
+ *   0.
  * - In a restore, declarations return with each shard. Listeners are dropped, and their messages
  *   are ready again. A backup from before an erase brings the tenant back.
- * - A quota or a full disk applies to a shard. Builds wait, listeners drain their backlog within
- *   their margin, and an erase is accepted like a delete.
- * - A listener whose user loses any key reports PERMISSION_DENIED and tries again. Its messages
- *   return when its lease ends, and a failure that it may not report uses no retry. An erase stops
- *   at its next step.
+ * - A quota or a full disk applies to a shard. Builds of indexes wait, listeners may go a little
+ *   beyond the limit (`listenerMarginBytes`) to drain their backlog, and an erase is accepted like
+ *   a delete.
+ * - A listener whose user loses the permission for any key reports PERMISSION_DENIED and tries
+ *   again. Its messages return when its lease ends, and a failure that the listener isn't permitted
+ *   to report uses none of the message's retries. An erase stops at its next step.
  *
  * @see docs/decisions.md#one-declaration-covers-every-tenant
  * @module

@@ -1,6 +1,8 @@
 /**
- * Gives one form to the texts that people read as the same, by frozen tables (`case_folding.ts`,
- * `unicode_classes.ts`). So nodes and clients agree, whichever Unicode their runtimes have.
+ * _Folds_ texts: gives one form to the texts that people read as the same, such as "Menü" and
+ * "MENÜ". Searches (`words.ts`) and the condition `contains` compare folded texts. The folding uses
+ * frozen tables (`case_folding.ts`, `unicode_classes.ts`), so nodes and clients agree, whichever
+ * Unicode their runtimes have.
  *
  * @module
  */

@@ -1,6 +1,8 @@
 /**
- * The paths of a scan's totals, compiled. The plan reads one record at a time, and holds what that
- * record adds until `group_totals.ts` has added it.
+ * The _totals_ of a scan are the counts and sums of its matching records. The request names the
+ * paths to add up (`of`), the paths to group by (`groupBy`), and perhaps an array whose elements
+ * count one by one (`each`). The plan has these paths, compiled. It reads one record at a time, and
+ * holds what that record adds until `group_totals.ts` has added it.
  *
  * @module
  */
@@ -29,7 +31,8 @@ import {
 export type RecordRefusal = string;
 
 /**
- * The form in which totals get a record.
+ * The form in which totals get a record. A client's read may change a stored record: its _upgrades_
+ * convert older versions, and its _schema_ fills in defaults (`record_filter.ts`).
  *
  * - `"stored"`: as it is stored, in a collection without a schema.
  * - `"beforeSchema"`: as it is stored, although a schema may still fill or refuse its fields.
@@ -65,7 +68,11 @@ export class GroupField {
     this.#bounds = bounds.length === 0 ? [] : parseBounds(bounds);
   }
 
-  /** The value that names the group of one of the path's values. */
+  /**
+   * The value that names the group of one of the path's values. With bounds, the groups are
+   * _buckets_ between two bounds, each named by its lower bound. Null names the group of the values
+   * outside of all buckets.
+   */
   groupAt(at: number): SortableValue {
     const value = this.path.values[at]!, bounds = this.#bounds;
     if (bounds.length === 0) return value;

@@ -33,7 +33,10 @@ export function typedTime(text: string): Date | null {
   return date.toJSON()?.startsWith(text.slice(0, -1)) ? date : null;
 }
 
-/** Why {@linkcode typedTime} refuses a text. The result follows the name of the text's place. */
+/**
+ * Why {@linkcode typedTime} refuses a text. The result ends a sentence that begins with the text,
+ * or with its place, such as a flag.
+ */
 export function timeProblem(text: string): string {
   return hasTimeForm(text)
     ? "is a time that doesn't exist"

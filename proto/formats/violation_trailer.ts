@@ -1,6 +1,7 @@
 /**
- * The trailer in which a failed call has the message `IndexViolation` of `proto/kvstore.proto`. It
- * has the form of a URL's query, with the keys in base64:
+ * The gRPC trailer that tells a client which index has refused its write, and for which key. It
+ * holds the message `IndexViolation` of `proto/kvstore.proto`, in the form of a URL's query, with
+ * the keys in base64:
  *
  * ```text
  *   dkv-violation: index=email&key=dXNlcnMvYm9i&other_key=dXNlcnMvYW5u

@@ -1,7 +1,11 @@
 /**
- * The message `WriteId` as the metadata of a call: `CLIENT/SEQUENCE/DONE_BELOW`, such as
- * `c0ffee/7/5`. A client that has given up writes appends their number, as in `;given-up=2`. The
- * log index `since` comes last, as in `;since=81`.
+ * A write id as the metadata of a gRPC call, by which the store recognizes a retry:
+ * `CLIENT/SEQUENCE/DONE_BELOW`, such as `c0ffee/7/5`. A client that has given up writes appends
+ * their number, as in `;given-up=2`. The log index `since` comes last, as in `;since=81`.
+ *
+ * The client has the results of all its writes below `DONE_BELOW`. `since` is a log index that was
+ * applied before the write's first attempt. The message `WriteId` in `proto/kvstore.proto` explains
+ * what the store does with each field.
  *
  * @module
  */
