@@ -33,8 +33,8 @@ export interface Status {
 }
 
 /**
- * A gRPC method: its path, whether each side streams, and its codecs. The names are those of
- * grpc-js.
+ * A gRPC method: its path, whether each side streams, and its codecs. The fields have the same
+ * names as in grpc-js.
  */
 export interface MethodDefinition {
   readonly path: string;

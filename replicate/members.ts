@@ -8,8 +8,8 @@
  * ```
  *
  * A `Configuration` (`proto/peer.proto`) lists the voters and the learners. During a change,
- * `votersOutgoing` has the old voters, and `learnersNext` has those of them that become learners. A
- * _held_ learner isn't promoted automatically, and a _place_ is the address of a member.
+ * `votersOutgoing` has the old voters, and `learnersNext` has the old voters that become learners.
+ * A _held_ learner isn't promoted automatically, and a _place_ is the address of a member.
  *
  * As in the thesis, and unlike in etcd, a configuration takes effect as soon as it is in the log.
  * So a restarted replica knows the voters before it has applied anything. In return, a truncation

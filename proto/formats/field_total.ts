@@ -85,7 +85,7 @@ export class FieldTotal {
     if (number > this.#high) this.#high = number;
   }
 
-  /** Adds the total of other records, such as those of another call or shard. */
+  /** Adds the total of other records, such as the records of another call or shard. */
   join(message: FieldTotalMessage): void {
     const { integerSum, otherSum, min, max, decimalPlaces = -1 } = message;
     this.#hasBigint ||= message.hasBigint;
