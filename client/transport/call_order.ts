@@ -23,8 +23,8 @@
  *
  * No node could find this order alone. If the response to a read is lost, the next node gets the
  * read after a later write has been applied. Either every read would take a log entry, or the node
- * would read an old revision, which doesn't hide a renewed TTL. And only the client knows that a
- * key has no write in flight, so that its read may go to the nearest node.
+ * would read an old revision, which still shows a later renewal of the key's TTL. And only the
+ * client knows that a key has no write in flight, so that its read may go to the nearest node.
  *
  * @module
  */
@@ -168,7 +168,10 @@ export class CallOrder<Call extends OrderedCall<Call>> {
     call.follows = null;
   }
 
-  /** A barrier may wait for the expiry of its range, and must not hold up writes of other keys. */
+  /**
+   * True for a write that may be in the range of a barrier. A barrier may wait for the expiry of
+   * its range, and must not hold up writes of other keys.
+   */
   #followsBarrier({ sequence, keys }: Call): boolean {
     return sequence > 0 &&
       (keys.length === 0 ||

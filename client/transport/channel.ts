@@ -30,6 +30,7 @@ import { type ConnectionFailure, unreachableError } from "./unreachable.ts";
 
 export const KIB = 1024;
 export const MESSAGE_BYTES_MAX = 32 * KIB * KIB;
+/** The interval at which a channel checks its calls for silence (`silence.ts`). */
 export const TICK_MS = 1000;
 /** The header `grpc-timeout` has at most 8 digits. */
 const TIMEOUT_MS_MAX = 99_999_999;
@@ -224,9 +225,10 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
   }
 
   /**
-   * Call when bytes of a response have arrived for `call`. They are progress for the calls that may
-   * be behind them: a part of a large response for all calls, and otherwise only for later calls.
-   * If any answer counted, a load balancer could hide a frozen node behind its other nodes.
+   * Call when bytes of a response have arrived for `call`. That gives more time to the calls whose
+   * responses may have waited behind these bytes. For a part of a large response, these are all
+   * calls, and otherwise only `call` and the calls that began after it. If any answer counted, a
+   * load balancer could hide a frozen node behind its other nodes.
    */
   noteProgress(call: ClientCall, { isPartial }: { isPartial: boolean }): void {
     const nowMs = performance.now();
@@ -412,7 +414,8 @@ export function metadataOf(
   const isLogin = connecting.mustLogIn && /\/(Status|LogIn)$/.test(path);
   const token = isLogin ? "" : connecting.token;
   const clusterId = connecting.cluster?.id;
-  // A restore of `default` gives that database a new id, and must go on all the same.
+  // With the database's id, a call is refused once the database has been replaced. But a restore of
+  // `default` gives that database a new id, and must go on all the same.
   const isPinned = databaseId && !restoresDefault(path, databaseId);
   return {
     constant: [

@@ -103,9 +103,9 @@ export class ClusterChoice {
    * True if the client may choose the cluster of this status, although that cluster has not
    * responded at a majority of the addresses. No other cluster may have responded, and the silent
    * addresses must plausibly be members of this cluster that are down. That is not plausible if the
-   * cluster has too few members, or if it has a leader although most addresses are silent. A
-   * leader needs no learners, so they excuse as many silent addresses: a lost zone may have had
-   * most of the nodes, but few voters.
+   * cluster has too few members, or if it has a leader although most addresses are silent. A leader
+   * doesn't need the learners, so each learner of the cluster explains one silent address: a lost
+   * zone may have had most of the nodes, but few voters.
    */
   #isEnough(
     { clusterId, memberCount, learnerCount, leader }: NodeStatus,

@@ -1,5 +1,11 @@
 /**
- * A call that consists of several steps: its timeout (`timeout.ts`), and what else its steps share.
+ * The timeout (`timeout.ts`) of a call that consists of several steps, such as a transaction, and
+ * what else these steps share. A _step_ here is one request or one wait of the call. The call
+ * passes `left()` as the options of each request, and awaits other promises through `wait`.
+ *
+ * A call may wait in a line (`line.ts`), or _lead_ a line: it has the slot for which the calls in
+ * that line wait. When the store answers a leading call, the waiting calls _move up_: each call
+ * with the client's default timeout starts that timeout again.
  *
  * @module
  */
@@ -14,9 +20,10 @@ import { type ClientTimeout, Timeout } from "./timeout.ts";
 import { attend } from "./worker_requests.ts";
 
 /**
- * Once a call has had a conflict, it begins no step in the last part of its timeout. So late a step
- * would fail with NO_LEADER or an unknown outcome, and hide that conflicts have used up the time.
- * The last part is twice as long as the slowest commit, but within these shares of the timeout.
+ * Once a call has had a conflict, it begins no step in the last part of its timeout. A step that
+ * began so late would fail with NO_LEADER or an unknown outcome, and hide that conflicts have used
+ * up the time. The last part is twice as long as the slowest commit, but within these shares of the
+ * timeout.
  */
 const LAST_PART = { min: 0.05, max: 0.25 };
 /**

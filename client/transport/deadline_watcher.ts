@@ -22,7 +22,7 @@ export const CHECK_INTERVAL_MS = 25;
 /** Ends the calls whose deadlines have passed. `nowMs` is `performance.now()`. */
 type Check = (nowMs: number) => void;
 
-/** A check that is this late follows a pause of the event loop. */
+/** If the last check is longer ago than this, the event loop has been blocked. */
 const PAUSE_MS_MIN = 10 * CHECK_INTERVAL_MS;
 
 let checkedMs = 0;
@@ -70,7 +70,10 @@ export function watchDeadline(
   return () => stopSleeping(dueMs, check);
 }
 
-/** Has `check` called regularly from shortly before `endMs` on. Returns that time. */
+/**
+ * Has `check` called regularly from shortly before `endMs` on. Returns when these calls begin,
+ * which `stopSleeping` needs.
+ */
 function sleepUntil(endMs: number, check: Check): number {
   const dueMs = Math.floor(endMs / CHECK_INTERVAL_MS) * CHECK_INTERVAL_MS;
   if (!sleeping.has(dueMs)) {
@@ -94,7 +97,8 @@ function stopSleeping(dueMs: number, check: Check): void {
 function checkAll(): void {
   const nowMs = performance.now();
   // Timers run before sockets are read. After a pause, the responses that have arrived meanwhile
-  // get one turn first. Otherwise, a busy program would take a healthy node for silent.
+  // must be read first, so one check is skipped. Otherwise, a busy program would take a healthy
+  // node for silent.
   const wasPaused = nowMs - checkedMs > PAUSE_MS_MIN;
   checkedMs = wasPaused ? Infinity : nowMs;
   if (wasPaused) return;

@@ -21,9 +21,15 @@ import {
 const JUMP_MS_MIN = 100;
 /** How often the clocks are compared while somebody watches for jumps. */
 export const JUMP_CHECK_MS = 100;
-/** A burst begins after this many calls of `coarseElapsedMs` within one millisecond. */
+/**
+ * After this many calls of `coarseElapsedMs` within one millisecond, the further calls in that
+ * millisecond are a "burst", and share their readings of `performance.now()`.
+ */
 const BURST_CALLS_MIN = 64;
-/** This many calls of a burst share a reading. A program's tests may have stopped `Date.now()`. */
+/**
+ * This many calls of a burst share a reading. Without a limit, this clock would stand still while a
+ * program's tests have stopped `Date.now()`.
+ */
 const CALLS_PER_READING = 8;
 
 const clock = {

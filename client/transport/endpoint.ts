@@ -1,5 +1,8 @@
 /**
  * One node as the client of one database sees it, and single attempts of calls to that node.
+ * `node_choice.ts` chooses among these endpoints, and `endpoints.ts` repeats failed attempts. After
+ * a failure, the client _avoids_ a node: it prefers other nodes until that node's status names a
+ * leader again.
  *
  * @module
  */
@@ -69,7 +72,10 @@ export class Endpoint {
   nodeId = "";
   /** True if its last status named a leader and it hasn't been avoided since. */
   serving = false;
-  /** True from the silence of another node until this node has answered a status query. */
+  /**
+   * True if the connection to this node may be dead, because another node has gone silent. It lasts
+   * until this node has answered a status query.
+   */
   isInDoubt = false;
   /** True if the node has no replica of the database, and would pass reads on to another node. */
   proxies = false;

@@ -62,13 +62,17 @@ export interface RetryOptions extends CallOptions {
 
 /** Options of the retries of a write that has a write id. */
 interface WriteOptions extends RetryOptions {
-  /** In the log that the write goes to. It is made fresh before each attempt. */
+  /**
+   * The newest index that the client knows of the log that the write goes to (`log_positions.ts`).
+   * If that index is too old, the client asks for a newer index before an attempt.
+   */
   readonly position?: LogPosition;
 }
 
 /**
- * The limits of an attempt, counted from 1. The attempt of a call in a slot goes on while responses
- * ahead of it arrive, so a node is given up only if its connection is silent.
+ * The limits of an attempt, counted from 1. If the call has a slot (`slots.ts`), its attempt gets
+ * more time whenever a response ahead of it arrives, so a node is given up only if its connection
+ * is silent.
  */
 function limitsOfAttempt(
   attempts: number,
@@ -252,7 +256,8 @@ export class Endpoints extends NodeChoice {
     const call = callOf(method, request);
     const { session, connections } = this;
     return this.traced(method, async () => {
-      // A write that waited for a slot with its number would hold up the writes of the pipeline.
+      // The write gets its sequence number only once it has a slot. While it waited, an old number
+      // would hold up the writes of the pipeline (`SEQUENCES_MAX` in `session.ts`).
       let sequence = 0;
       const onStart = () => {
         sequence = session.begin();

@@ -6,8 +6,8 @@
  * in order.
  *
  * gRPC-Web has the framing and the errors of gRPC, so nodes need no second set of handlers. The
- * price: a write may wait for the previous POST. Only up to three POSTs with nothing but reads may
- * pass the series.
+ * price: a write may wait for the previous POST. Reads needn't wait: `pipeline.ts` sends them in up
+ * to three further POSTs, as calls of their own.
  *
  * @module
  */

@@ -3,8 +3,9 @@
  * because of an overload (`line.ts`). Otherwise, a program's work would fail between two calls.
  *
  * A program that awaits a get and then makes a put adds no load, but the put looks like a new call.
- * The client tells them apart by their time: the program makes the put in the microtasks that the
- * answer has started, whereas new work begins in another task of the event loop.
+ * The client tells such a call from new work by its time: the program makes the put in the
+ * microtasks that the answer has started, whereas new work begins in another task of the event
+ * loop.
  *
  * @module
  */

@@ -25,7 +25,10 @@ export class KnownLayout {
    * can to a lazy client, calls fail with DATABASE_INVALID.
    */
   isUnsharded = false;
-  /** False until a node has reported the base of `layout`, which a lazy client only assumes. */
+  /**
+   * False until a node has confirmed `layout.base`, the number of shards at creation. A client with
+   * the option `lazy` begins with a number that the program has passed, which may differ.
+   */
   isReported = false;
   /** The callbacks that end the waits of {@linkcode changeWithin}. */
   readonly #waiters = new Set<() => void>();

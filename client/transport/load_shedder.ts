@@ -4,10 +4,13 @@
  * are refused.
  *
  * A waiting call is refused if it has less than two round trips left. Such a call proves that the
- * line is too long for its timeout, so the line is then kept short until the refusals end. In a
- * line that stayed almost as long as the timeout, a transaction would have no time for its second
- * step, and each slow response would leave a write with an unknown outcome. That makes the store
- * refuse the client's other writes in flight (`Session.givenUp`).
+ * line is too long for its timeout, so the line then counts as overloaded, and is kept short until
+ * the refusals end. In a line that stayed almost as long as the timeout, a transaction would have
+ * no time for its second step, and each slow response would leave a write with an unknown outcome.
+ * Each such write makes the store refuse the client's other writes in flight (`Session.givenUp`).
+ *
+ * The longest timeout of these late calls is the "missed timeout", by which the waits in an
+ * overloaded line are measured.
  *
  * @module
  */
@@ -64,7 +67,8 @@ export class LoadShedder {
   ): boolean {
     this.#forgetIfCalm(nowMs);
     const waitedMs = nowMs - joinedMs;
-    // Without `waitedMs`, one slow response would refuse all calls, and none would measure again.
+    // The call needs two round trips, but at most as long as it has waited. Without that bound, one
+    // slow response would get all calls refused, and no call would measure a new round trip.
     const neededMs = Math.min(2 * this.roundTripMs, waitedMs);
     const isLate = timeout.leftAt(nowMs) <= neededMs;
     if (isLate) this.#missedMs = Math.max(this.#missedMs, timeout.fixedMs);
@@ -74,7 +78,11 @@ export class LoadShedder {
     return isLate || isExcess;
   }
 
-  /** Refusing a call that has begun would waste the work of its earlier steps. */
+  /**
+   * True if a call may be refused to keep the line short. A call with a longer timeout than the
+   * missed timeout is spared. So is a call that has begun, because refusing it would waste the work
+   * of its earlier requests.
+   */
   #mayBeExcess(timeout: Timeout): boolean {
     return timeout.fixedMs <= this.#missedMs && !timeout.hasBegun;
   }

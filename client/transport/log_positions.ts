@@ -1,11 +1,12 @@
 /**
- * How far the client knows the logs that it writes to. Each write states such a log index as its
- * `since`, by which the store tells a new write from a copy of a write that it has forgotten
- * (`store/sessions/sessions.ts`).
+ * The newest index that the client has seen of each Raft log that it writes to: its _position_ in
+ * that log. Each write states this index as its `since`, by which the store tells a new write from
+ * a copy of a write that it has forgotten (`store/sessions/sessions.ts`).
  *
  * Any index that the log has reached is safe. But the store refuses an index that is too old, and
  * if an earlier attempt was lost, that leaves the write's outcome unknown. So a client that has
- * been idle asks for the current index before it writes. The durations here affect only that.
+ * been idle asks for the current index before it writes. The durations in this module only decide
+ * when it asks, and can't make a write take effect twice.
  *
  * The question takes a round trip, and is due after 30 seconds without a write and two seconds
  * without a response. The client sends a refused write again, with a newer index, if no earlier
@@ -20,12 +21,13 @@ import { type Method, restoresDefault } from "./channel.ts";
 import { elapsedMs } from "./elapsed_time.ts";
 
 /**
- * How long an index serves a client that may have no session. Within this time, `endedSessionsMax`
- * clients would have to close before the store forgets a write after the index.
+ * How long an index counts as fresh if the store may have no session of the client. The store
+ * refuses the index once it has forgotten a later write. For that to happen within this time,
+ * `endedSessionsMax` clients would have to close.
  */
 const INDEX_FRESH_MS = 2000;
 /**
- * How long an index serves a client after one of its writes has succeeded. The store keeps the
+ * How long an index counts as fresh after a write of the client has succeeded. The store keeps the
  * client's session for twice as long (`sessionIdleMsMin`), and accepts the same index meanwhile.
  */
 const SESSION_FRESH_MS = 30_000;

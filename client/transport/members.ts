@@ -17,7 +17,10 @@ const SCHEME_REGEXP = /^https?:\/\//;
 export class MemberAddresses {
   /** The addresses that the program has passed. They stay in use, whoever the members are. */
   readonly given: readonly string[];
-  /** Undefined until a given address turns out to be a member's own address. */
+  /**
+   * True if the client may use the members' addresses. Without the option `followMembers`, it is
+   * undefined until a given address turns out to be a member's own address.
+   */
   #follows: boolean | undefined;
   /** The addresses of the members that the client may use; empty unless it follows them. */
   #learned: readonly string[] = [];
@@ -56,7 +59,8 @@ export class MemberAddresses {
     const scheme = this.given[0]?.match(SCHEME_REGEXP)?.[0] ?? "";
     const all = members.map(({ address }) => address).filter(isUsable)
       .map((address) => scheme + address);
-    // Otherwise, the client is behind a proxy, which it may neither be able nor meant to bypass.
+    // If no given address is a member's own, the client is behind a proxy, which it may neither be
+    // able nor meant to bypass.
     if (all.some((address) => this.#isGiven(address))) this.#follows ??= true;
     if (!this.#follows || all.join() === this.#learned.join()) return;
     this.#learned = all;

@@ -1,7 +1,8 @@
 /**
- * Keeps the calls of one stale list or query at one node. All calls name the revision of the first
- * call, which other nodes may not have reached, or may have compacted. The client's current node
- * wouldn't do, because any other call can make the client choose another node.
+ * Keeps the calls of one list, query or scan with `allowStale` at one node. Such a read may take a
+ * call for each page. All calls name the revision of the first call, which other nodes may not have
+ * reached, or may have compacted. The client's current node wouldn't do, because any other call can
+ * make the client choose another node.
  *
  * @module
  */

@@ -137,8 +137,9 @@ export class NodeChoice {
   }
 
   /**
-   * Before a lazy client's first search: the node that the search must choose, because the client
-   * has no other address. Otherwise null, and also if the client must log in first.
+   * Before the first search of a client with the option `lazy`: the node that the search must
+   * choose, because the client has no other address. Otherwise null, and also if the client must
+   * log in first.
    */
   get onlyCandidate(): Endpoint | null {
     const [only, other] = this.all;
@@ -345,7 +346,8 @@ export class NodeChoice {
 
   /**
    * Asks for the members from time to time, until the client is closed. Without that, a client
-   * whose calls all succeed would query no status, and miss the nodes that replace its own.
+   * whose calls all succeed would query no status, and wouldn't learn of the nodes that replace the
+   * nodes that it knows.
    */
   followMembers(): void {
     if (this.#isClosed) return;
@@ -414,7 +416,8 @@ export class NodeChoice {
         found.isWitness = false;
         return found;
       }
-      // The node refused in time, so the next node doesn't need a longer timeout.
+      // The login has failed because of the password, and not for lack of time, so the next login
+      // doesn't need a longer timeout.
       if (this.connections.loginFailure !== null) logins = 0;
       const isLast = rounds >= OUTNUMBERED_ROUNDS_MAX;
       if (isLast && this.connections.cluster.isOutnumbered) throw this.reason;

@@ -2,7 +2,9 @@
  * The beginning and the end of each operation of a pipeline. At the beginning, the operation gets
  * its sequence number and its place among the calls on its keys (`call_order.ts`), and joins the
  * send queue. At the end, its caller gets a result or an error, and the calls that have waited for
- * the operation go on. `pipeline.ts` does the sending in between.
+ * the operation go on. `pipeline.ts` does the sending in between. After a split, a pipeline _hands
+ * over_ an operation that has had no effect, and the pipeline of the key's new shard _adopts_ it
+ * (`../databases/rerouting.ts`).
  *
  * @module
  */
@@ -187,8 +189,9 @@ export class OperationLifecycle {
   }
 
   /**
-   * Call before sending an operation that got OUT_OF_ORDER or `namesUnsent`, once it has no
-   * blocker. Removes the settled operations from the operations that its request names.
+   * Call before sending an operation that got OUT_OF_ORDER or has `namesUnsent` set, once it waits
+   * for no earlier call (`blockerOf` in `call_order.ts`). Removes the settled operations from the
+   * operations that its request names.
    *
    * A write that a node has refused, say for a full disk, never reaches the store. The store would
    * wait for that write until all older writes of the client are settled, whatever their keys. So
@@ -207,8 +210,9 @@ export class OperationLifecycle {
   }
 
   /**
-   * The first parked operation, if a new operation on `keys` would be parked, too. The calls on a
-   * busy key pass the line at once, so the line alone would not show how long they wait.
+   * The first parked operation, if a new operation on `keys` would be parked, too. A "parked"
+   * operation has left the line to wait for an earlier call on its key (`send_queue.ts`). The calls
+   * on a busy key pass the line at once, so the line alone would not show how long they wait.
    */
   #firstParkedAhead(keys: readonly string[]): PendingOperation | undefined {
     const { firstParked } = this.#queue;
@@ -332,7 +336,7 @@ function mayTakeEffect(pending: PendingOperation): boolean {
   return pending.isWrite && (pending.maybeApplied || pending.isInFlight);
 }
 
-/** See `OrderedCall.barrierPrefix`. */
+/** Defined only for the first batch of a range's delete, which is a barrier (`call_order.ts`). */
 function barrierPrefixOf(operation: Request): string | undefined {
   if (operation.type !== "delete" || operation.batch?.sinceRevision) {
     return undefined;

@@ -27,7 +27,8 @@ const OPERATIONS_FIELD = 3;
 
 /**
  * An attempt gets this much more time for each whole MiB of its operation, or a slow link would
- * never finish the upload. With more, the default timeout would leave 8 MiB no second attempt.
+ * never finish the upload. With a higher value, an operation of 8 MiB would have no time for a
+ * second attempt within the default timeout.
  */
 const UPLOAD_MS_PER_MIB = 300;
 /** A larger operation may have to wait for other large operations on a healthy node. */
@@ -107,7 +108,7 @@ export class PendingOperation
 
   // ---------------------------------------------------------------- its caller
 
-  /** These two are as in `SubmitOptions`. */
+  /** This field and `signal` are as in `SubmitOptions` (`operation_lifecycle.ts`). */
   readonly shardHash: number | null;
   readonly signal: AbortSignal | undefined;
   /** Removes the listener from the caller's abort signal. */
@@ -125,7 +126,7 @@ export class PendingOperation
 
   // ---------------------------------------------------------------- its order among other calls
 
-  /** As in `OrderedCall`, like `keys`, `follows` and `earlier`. */
+  /** `OrderedCall` in `call_order.ts` explains this field, `keys`, `follows` and `earlier`. */
   readonly barrierPrefix: string | undefined;
   readonly keys: readonly string[];
   follows: PendingOperation[] | null = null;
@@ -261,7 +262,8 @@ export class PendingOperation
 
   /**
    * Begins the next attempt: adds the operation to a `PipelineRequest`, with a timeout for the
-   * node. `extraMs` is the extra time for a large operation on the stream: this or an earlier one.
+   * node. `extraMs` is the extra time that a large operation on the stream needs, which may be this
+   * operation or an operation ahead of it.
    */
   writeAttempt(
     writer: Writer,

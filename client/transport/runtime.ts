@@ -139,7 +139,8 @@ function checkedPems(pems: Pems): Record<string, string> {
   const [ca, cert, key] = [fileOf("ca"), fileOf("cert"), fileOf("key")];
   // An empty `ca` must not stand for the default CAs of the runtime.
   const hasCa = pems.ca !== undefined;
-  // Nor must an empty `cert` beside a key connect without a login.
+  // An empty `cert` beside a key must fail, too. Otherwise, the client would connect without a
+  // login.
   if (cert.text || (key.text && pems.cert !== undefined)) {
     certificateWithKey(cert, key);
   }

@@ -4,8 +4,9 @@
  * The client can refuse a call only until it has sent it (`load_shedder.ts`). But with large
  * values, a slow link or a short timeout, the calls that may be in flight together take longer than
  * their timeout. Under overload, they would all time out, the writes with an unknown outcome. So a
- * call with a fixed timeout (`timeout.ts`) stays in the client while the calls in flight need more
- * than a quarter of that timeout, at the rate at which the store answers.
+ * call with a fixed timeout, which is its own `timeoutMs` (`timeout.ts`), stays in the client while
+ * the calls in flight need more than a quarter of that timeout, at the rate at which the store
+ * answers.
  *
  * @module
  */
@@ -28,7 +29,10 @@ export interface RoundTrip {
 export interface WindowLimits {
   /** This much may be in flight however slow the store is, so that it still gets batches. */
   readonly min: number;
-  /** A longer timeout, and any patient one, counts as this long. Default: Infinity. */
+  /**
+   * A longer timeout counts as this long, and so does the client's default timeout. Default:
+   * Infinity.
+   */
   readonly fixedMsMax?: number;
 }
 
@@ -52,7 +56,8 @@ export class SendWindow {
   measure({ fixedMs, inFlight, roundTripMs, unloadedMs }: RoundTrip): void {
     this.#unloadedMs = unloadedMs;
     const sizePerMs = inFlight / roundTripMs;
-    // After a quick answer, the store may have had too little work to show its whole rate.
+    // Only a slow answer lowers the rate. After a quick answer, the store may have had too little
+    // work to show its whole rate.
     const isSlow = roundTripMs > this.#roundTripMsMax(fixedMs);
     if (isSlow || sizePerMs > this.#sizePerMs) this.#sizePerMs = sizePerMs;
   }

@@ -38,8 +38,9 @@ export function readSetting(setting: ConnectionSetting): string | undefined {
 }
 
 /**
- * Compares settings with their variables. Using a variable unasked would be a guess, because the
- * program's data may be where it has connected so far.
+ * Throws if a connection would ignore a variable that is set. Silently following the variable
+ * instead would be a guess, because the program's data may be in the database that it has used so
+ * far.
  *
  * @param used What the connection would use; undefined for nothing. Leave out each setting that
  *   the caller has chosen on purpose.

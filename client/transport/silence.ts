@@ -2,8 +2,9 @@
  * Decides when a call counts as dead, because not even its heartbeats arrive
  * (`proto/formats/heartbeat.ts`).
  *
- * Silence is counted in ticks, and not read from a clock. A program that blocks its event loop for
- * a minute thus counts one tick, and then reads the heartbeats that have waited.
+ * Silence is counted in the ticks of the channel's timer, one per second (`channel.ts`), and not
+ * read from a clock. A program that blocks its event loop for a minute thus counts one tick, and
+ * then reads the heartbeats that have waited.
  *
  * @module
  */

@@ -42,11 +42,15 @@ export class Slots {
   /** The time that the quickest successful call has taken. */
   #unloadedMs = Infinity;
 
-  /** There are `max` slots. However slow the store is, `min` of them are used. */
+  /**
+   * There are `max` slots. While the store is slow, fewer are used (`send_window.ts`), but never
+   * fewer than `min`.
+   */
   constructor(client: LineClient, { min = 1, max = 1 } = {}) {
     this.#client = client;
-    // A node ends a call that it can't answer during the first attempt, and the repetition would
-    // add to the load.
+    // The calls in flight must fit into the time of a first attempt, however long their timeouts
+    // are. A node ends a call that it can't answer in that time, and the repetition would add to
+    // the load.
     this.#line = new Line(client, { min, fixedMsMax: ATTEMPT_MS });
     this.#max = max;
   }

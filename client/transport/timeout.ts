@@ -6,8 +6,10 @@
  *   call ahead (`line.ts`). Otherwise, the last calls of a large `Promise.all` would fail on a
  *   healthy cluster.
  *
- * A step has the time that its whole call has left, and reports its progress to that call. All
- * times are by `performance.now()`.
+ * A _step_ here is one request of a call that makes several, such as a transaction (`deadline.ts`).
+ * A step has the time that its whole call has left, and reports its progress to that call.
+ * `WholeCall` in `../calls/arguments.ts` explains the members for that. All times are by
+ * `performance.now()`.
  *
  * @module
  */
@@ -21,8 +23,8 @@ import {
 /** How long the first attempt of a call waits for a silent node; doubled with each attempt. */
 export const ATTEMPT_MS = 1500;
 /**
- * In later attempts, a busy connection doesn't start a call's timeout again. A call that fails each
- * time would otherwise never end in a busy client.
+ * After this many attempts, the responses that arrive on a call's connection no longer start its
+ * timeout again. A call that fails each time would otherwise never end in a busy client.
  */
 export const PATIENT_ATTEMPTS_MAX = 3;
 
@@ -132,6 +134,7 @@ export function continued<Options extends object>(
     : options;
 }
 
+/** Makes a request count as a step of a patient call that has begun long ago. */
 const EARLIER_CALL: WholeCall = {
   isPatient: true,
   fixedMs: Infinity,

@@ -1,5 +1,7 @@
 /**
- * Why a node can't be reached, as data, so that no code has to read that from a message.
+ * Why a node can't be reached, as data in the `cause` of an UNREACHABLE error. The choice of a node
+ * and the command line act on the kind of failure, and would otherwise have to parse the error's
+ * message.
  *
  * @module
  */

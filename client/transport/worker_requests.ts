@@ -1,7 +1,7 @@
 /**
- * Lets the concurrent requests of a Cloudflare Worker share a client. In workerd, each timer and
- * each `fetch` belongs to the request that started it, and silently ends with that request. A
- * request that waits without a timer or I/O of its own counts as hung.
+ * Lets the concurrent requests of a Cloudflare Worker share a client. In workerd, the runtime of
+ * Workers, each timer and each `fetch` belongs to the request that started it, and silently ends
+ * with that request. A request that waits without a timer or I/O of its own counts as hung.
  *
  * The bundle for the web uses the timers of this module in place of the global timers. In other
  * runtimes, they are the global timers.
