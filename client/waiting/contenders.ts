@@ -1,17 +1,19 @@
 /**
- * Lets the updates and transactions of one client that have had a conflict on a key or a range try
- * again one at a time. If they all tried again at once, only one would succeed in each round, and n
- * calls would need n² / 2 attempts.
+ * When several updates or transactions of one client have had a conflict on the same key or range,
+ * they wait in a queue here, and try again one at a time. If they all tried again at once, only one
+ * would succeed in each round, and n calls would need n² / 2 attempts.
  *
  * ```text
  *   first attempt ─▶ conflict ─▶ wait ─▶ next attempt ─▶ done: wake the oldest waiting call
  * ```
  *
- * This only chooses a pause, and promises no order. If no call of the queue ends for half of the
- * time that a waiting call has left, that call takes the place of the running call. So a function
- * of the program that hangs, or that itself updates the key, makes no other call fail.
+ * The queue only decides how long a call pauses, and promises no order. If no call of the queue
+ * ends for half of the time that a waiting call has left, that call takes the place of the running
+ * call. So a function of the program that hangs, or that itself updates the key, makes no other
+ * call fail.
  *
- * An update waits here only if it has left the queue of its key, or gives way (`update_queue.ts`).
+ * Updates usually avoid conflicts in a queue of their own (`update_queue.ts`). An update waits here
+ * only if it has left that queue, or if it lets the calls that wait here go first.
  *
  * @module
  */
@@ -28,7 +30,10 @@ import { Slots, type Ticket } from "../transport/slots.ts";
  * @internal
  */
 export interface Contested {
-  /** The names of the keys, and of the keys that the attempt has read and its client updates. */
+  /**
+   * The names of the keys that the attempt has read and written. A key that it has only read
+   * counts, too, while its client has an update of that key in progress.
+   */
   readonly keys: readonly string[];
   /** The ranges that the attempt has read, and whose answers its own writes change. */
   readonly ranges?: readonly ContestedRange[];
@@ -40,7 +45,10 @@ export interface ContestedRange extends Span {
   readonly index?: string;
 }
 
-/** Finding the queue of a range passes all queues, so a call waits only for its first ranges. */
+/**
+ * Finding the queue of a range takes a loop over all queues, so a call waits only for its first
+ * ranges.
+ */
 const RANGES_MAX = 100;
 
 /** The calls that have had a conflict on one key, or on overlapping ranges, and have not ended. */

@@ -10,7 +10,8 @@
  *
  * An update only gets the outcome of a request that was made after the update was called, because
  * its own read could have returned the same. An older value might lack a write that the caller
- * knows of, and a function that throws because of that value would never be corrected.
+ * knows of, and if the update's function throws because of that value, no conflict makes it run
+ * again.
  *
  * The queue only saves requests. Each write compares the revision of its key, so an update may
  * leave the queue at any time and go on alone.
@@ -25,11 +26,12 @@ import { Slots, type Ticket } from "../transport/slots.ts";
 
 /**
  * One in this many updates gives way: it lets the client's calls that have lost a conflict on the
- * key go first, and then reads the key, which leaves a gap for other clients. A queue that never
- * runs empty could otherwise keep all transactions and asynchronous functions from committing.
- * Another client's transaction has to hit such a gap with one of the attempts that fit into its
- * timeout, so the gaps must not be much rarer. A gap lasts one round trip, which is too short for
- * a transaction that does more between its read of the key and its commit.
+ * key go first, and then reads the key, which leaves a gap between two writes for other clients. A
+ * queue that never runs empty could otherwise keep all transactions, and all updates with
+ * asynchronous functions, from committing. Another client's transaction has to hit such a gap with
+ * one of the attempts that fit into its timeout, so the gaps must not be much rarer. A gap lasts
+ * one round trip, which is too short for a transaction that does more between its read of the key
+ * and its commit.
  */
 const GIVE_WAY_EVERY = 10;
 
