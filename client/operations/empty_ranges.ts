@@ -1,6 +1,6 @@
 /**
- * Answers the operations of a transaction whose range is empty. A node would refuse the whole
- * transaction because of them.
+ * For the low-level `transact` (`../low_level.ts`): answers each list or delete of an empty range
+ * in the client. A node would refuse the whole transaction because of such an operation.
  *
  * @module
  */

@@ -1,5 +1,6 @@
 /**
- * The options of the calls on keys, with the kinds by which they are checked.
+ * The options of the calls on keys. The tables at the end give each option a _kind_, such as
+ * "integer", by which `checkOptions` (`../calls/arguments.ts`) checks its value at run time.
  *
  * @module
  */
@@ -80,7 +81,7 @@ export type Committed<Value, Flag extends boolean, Revision = number> =
   Flag extends true ? { readonly value: Value; readonly revision: Revision }
     : Value;
 
-/** The result of a call with these options. @internal */
+/** Returns the value alone, or with `returnRevision`, the whole outcome. @internal */
 export function committed<Value, Flag extends boolean, Revision>(
   outcome: { readonly value: Value; readonly revision: Revision },
   { returnRevision }: CommitOptions<Flag> = {},
@@ -155,7 +156,10 @@ export const DELETE_RANGE_OPTIONS = {
 
 // ------------------------------------------------------------------ operations
 
-/** The options of a read that continues an earlier read: see `GetRequest`. @internal */
+/**
+ * The options of a read at the revision of an earlier read. With `hiddenUntilMs`, it leaves out the
+ * same expired keys: see `GetRequest` in `proto/kvstore.proto`. @internal
+ */
 export type SnapshotOptions =
   & GetOptions
   & Pick<api.GetRequest, "hiddenUntilMs">;

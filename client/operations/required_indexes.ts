@@ -1,8 +1,9 @@
 /**
  * Writes that depend on unique indexes. An index that is missing or still being built lets
- * duplicates in, and so does a stale index (`client/collections/agreement.ts`). So such a write
- * names its indexes, and the store refuses it unless they are ready, and the client has checked
- * them.
+ * duplicates in, and so does a stale index: an index whose entries disagree with what reads return,
+ * because reads add defaults and apply upgrades (`client/collections/agreement.ts`). So such a
+ * write names its indexes, and the store refuses it unless they are ready, and the client has
+ * checked that they aren't stale.
  *
  * @module
  */
@@ -29,13 +30,17 @@ export interface CollectionIndexes {
   includes(key: string): boolean;
   /** Creates the missing indexes, and waits until the unique indexes are ready. */
   untilReady(deadline: Deadline): Promise<void>;
-  /** Ends the confirmation, because the store has refused a write with this error. */
+  /** Sets `isConfirmed` to false, because the store has refused a write with this error. */
   noteRefusal(error: DkvError): void;
   /** Checks that the unique indexes agree with reads. @throws {DkvError} INDEX_STALE */
   checkUnique(deadline: Deadline): Promise<void>;
 }
 
-/** The same options for a write that has just made its checks, and needs no others. @internal */
+/**
+ * The same options for the repetition of a write after `checkUnique`. The store still requires the
+ * indexes, but not that the client has checked all their records. Otherwise, a program that keeps
+ * writing records of an old version could block the write for ever. @internal
+ */
 export function withoutChecks<Options extends RequiredIndexes>(
   options: Options,
 ): Options {

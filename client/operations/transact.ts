@@ -1,6 +1,7 @@
 /**
- * Transactions that combine operations: their comparisons, and their conversion to and from
- * messages.
+ * A transaction as one request, as in etcd: comparisons, and the operations to run if they hold or
+ * don't. This module has its types, its checks, and its conversion to and from the messages of
+ * `proto/kvstore.proto`. `atomic.ts` and `../transactions/` commit through such a request.
  *
  * @module
  */
@@ -26,7 +27,10 @@ import {
   toLease,
 } from "./operation.ts";
 
-/** The result of a transaction with `isSnapshot`. @internal */
+/**
+ * The result of a transaction with `isSnapshot`. Further reads at its revision pass on
+ * `hiddenUntilMs`, so that they leave out the same expired keys. @internal
+ */
 export type SnapshotResult =
   & TransactResult
   & Pick<api.TransactResponse, "hiddenUntilMs">;
@@ -68,7 +72,8 @@ export type KeyProperty =
 const QUERIED = Symbol("queried");
 
 /**
- * Creates the comparison of an index's range. The prefix of the index is the comparison's key.
+ * Creates a comparison that holds if a query of an index would still return the same records. The
+ * prefix of the index is the comparison's key.
  *
  * @internal
  */
@@ -212,7 +217,10 @@ export function transactResult(
   };
 }
 
-/** Without a new version, the revision of a response belongs to some other write. */
+/**
+ * True if the operation has put or deleted a key. If no operation has, the revision of the response
+ * belongs to some other write.
+ */
 function hasNewVersion(result: api.OperationResult): boolean {
   // Without a default, the compiler asks about each new operation.
   switch (result.type) {
@@ -253,6 +261,9 @@ export type CheckedTransaction = Transaction & {
    * `then` have an empty value.
    */
   readonly lateMessages?: Promise<readonly LateMessage[]> | undefined;
-  /** See `TransactRequest` in `proto/kvstore.proto`. */
+  /**
+   * True for a read whose revision further reads will use: see `TransactRequest` in
+   * `proto/kvstore.proto`.
+   */
   readonly isSnapshot?: boolean;
 };
