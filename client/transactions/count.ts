@@ -3,9 +3,9 @@
  * of the run, and the client corrects that number by the run's own writes. The commit checks only
  * the numbers that the store has returned, so an edit of a value is never a conflict.
  *
- * The store derives that number from the current number and the changes since, so a count doesn't
- * get slower as its collection grows. A count looks up the keys that the run has written without
- * reading them.
+ * The store derives the number at the run's revision from the current number and the changes since,
+ * so a count doesn't get slower as its collection grows. If the run has written a key without
+ * reading it, a count also asks whether that key is stored, so that the key isn't counted twice.
  *
  * @module
  */

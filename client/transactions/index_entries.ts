@@ -1,7 +1,7 @@
 /**
- * The entries that the writes of a transaction's run (`run.ts`) will add to one index, and remove
- * from it. The store hasn't seen these writes yet, so the client computes the entries, by the rules
- * of the store.
+ * The entries that one run of a transaction's function (`run.ts`) will add to one index, and remove
+ * from it. The run's queries must show its own writes. The store hasn't seen these writes yet, so
+ * the client computes the entries, by the rules of the store.
  *
  * @module
  */
@@ -16,7 +16,7 @@ import { lookUpAll, WrittenKeys } from "./written_keys.ts";
 
 /** The writes of a run. Each function takes the name of a key. */
 interface Writes {
-  /** See `WrittenKeys`. */
+  /** The name of the key for each of the run's writes so far, in their order. */
   readonly log: readonly string[];
   /** True if the run has put or deleted the key. */
   has(name: string): boolean;
@@ -35,7 +35,10 @@ export class IndexChanges {
   /** The entries of the records that the run has put. */
   readonly added: WrittenKeys<OwnIndexEntry>;
   readonly #writes: Writes;
-  /** Any query of the index that has the same search. */
+  /**
+   * Computes the positions of a record. Any query of the index will do, but for an index of words,
+   * it must search for the same words.
+   */
   readonly #selection: IndexSelection;
   /** The stored entries of the written records, as far as the run knows these records. */
   readonly #removed: WrittenKeys<IndexEntry>;

@@ -1,6 +1,11 @@
 /**
- * Sorts the writes of a transaction into the result of a query.
- * `index_entries.ts` computes their index entries.
+ * Merges the uncommitted writes of a transaction into the result of a query of an index, so that
+ * the transaction's function sees its own writes. `run.ts` calls it, and `index_entries.ts`
+ * computes the index entries of these writes.
+ *
+ * A query selects one range of the index for each of its alternatives
+ * (`proto/formats/index_selection.ts`). It returns the entries by _rank_: their position without
+ * the _head_, which is the start that all positions of a range share.
  *
  * @module
  */
@@ -52,6 +57,8 @@ export function* matchesAmong(
   { query, selection }: { query: QueryOperation; selection: IndexSelection },
 ): Generator<Match, undefined> {
   const { reverse, isTurned } = selection;
+  // A cursor lies between two ranks, and `gap` is the lowest rank above it. A query `isTurned` if
+  // it goes on from its cursor against the direction of its first page.
   const gap = gapOfCursor(selection, query.after ?? "");
   const firsts = firstEntries(byRank(ranges, selection));
   for (const { own, rank } of isTurned ? [...firsts].reverse() : firsts) {

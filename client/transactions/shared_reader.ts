@@ -1,7 +1,8 @@
 /**
- * The interface through which a live view answers the reads of its transaction. Without it, each
- * run of each view would send all its reads, even if their answers are known
- * (`live/view_reader.ts`).
+ * The interface through which a live view answers the reads of its transaction. A live view runs
+ * its function again after each relevant change, and each run is a transaction without writes
+ * (`run.ts`). Without this interface, each run of each view would send all its reads, even if their
+ * answers are known (`live/view_reader.ts`).
  *
  * @module
  */
@@ -34,7 +35,7 @@ export interface SharedReader
   extends Pick<Requests, "get" | "count" | "list" | "query"> {
   /** Chooses the revision of the run. The result has no answer to `read`. */
   pin(read: Operation, own: OwnPin): Promise<SnapshotResult>;
-  /** Makes one call of a scan without totals. */
+  /** Makes one call of a scan without totals, unless another view has made the same call. */
   readonly shareCall: ShareCall;
   /**
    * Completes the totals of a scan's filter. It either yields the `candidates`, which the caller
@@ -46,7 +47,10 @@ export interface SharedReader
   ): AsyncGenerator<Match, boolean>;
 }
 
-/** What the totals of a scan depend on. Only a commit would need the `count` and the `revision`. */
+/**
+ * The range or the query on which the totals of a scan depend. `count` and `revision` are 0,
+ * because only a commit would need them, and a live view has no commit.
+ */
 export function readsOfTotals(scan: Scan): {
   listed?: (Span & { scan: SeenScan; count: number })[];
   queried?: (QueriedRange & { scan: SeenScan })[];

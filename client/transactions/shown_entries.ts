@@ -1,6 +1,8 @@
 /**
  * The entries that the reads of a transaction have shown to its function. A collection's put looks
- * its key up here, to find out whether it saves a record that the program has read.
+ * its key up here, to find out whether it saves a record that the program has read. Such a put is
+ * refused if it would silently remove the record's TTL, or fields that the schema doesn't know
+ * (`collections/replacement.ts`).
  *
  * @module
  */
@@ -17,7 +19,10 @@ export interface Content {
   readonly value: Uint8Array;
   /** True if the key has a TTL or a lease. */
   readonly expires: boolean;
-  /** A schema that is known to have all fields of the value. It saves the put a second check. */
+  /**
+   * A schema that is known to keep all fields of the value. A put with this schema needn't look for
+   * unknown fields again.
+   */
   fitsSchema?: object | undefined;
 }
 

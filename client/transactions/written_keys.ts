@@ -22,7 +22,10 @@ export class WrittenKeys<Item extends { readonly position: string }> {
   readonly #sorted: Item[] = [];
   /** The items in `#sorted`, by the name of their key. */
   readonly #items = new Map<string, readonly Item[]>();
-  /** How many names of the log are in `#sorted`. Only a search adds the others. */
+  /**
+   * How many names of the log are in `#sorted`. The next call of `within` or `count` adds the
+   * others.
+   */
   #added = 0;
 
   /**
@@ -79,7 +82,10 @@ export class WrittenKeys<Item extends { readonly position: string }> {
   }
 }
 
-/** Asks the store about each of a run's writes, which can be thousands. @internal */
+/**
+ * Calls `lookUp` for each item, a hundred at a time. The items are a run's writes, which can be
+ * thousands. @internal
+ */
 export async function lookUpAll<Item>(
   items: readonly Item[],
   lookUp: (item: Item) => Promise<unknown>,
