@@ -1,7 +1,8 @@
 /**
- * The answers of a live view's last run, each until a change touches it. The next run may use such
- * an answer only once all watches of the view have delivered the revision of that run. Otherwise, a
- * change on its way would make the result mix two revisions.
+ * Keeps the answers to the reads of a live view's last run (`live_view.ts`), each until a change
+ * touches it, so that the next run needn't send these reads again. The next run may use such an
+ * answer only once all watches of the view have delivered the revision that the next run reads.
+ * Otherwise, a change on its way would make the result mix two revisions.
  *
  * @module
  */
@@ -75,7 +76,8 @@ export class KeptAnswers {
 
   /**
    * Drops the answers that a change may have touched. Returns false only if the run would get all
-   * the same answers. That saves the view its own test, which would double the cost of a change.
+   * the same answers. The view then needn't test the change against its reads, which would double
+   * the cost of a change.
    */
   noteChange(change: ExaminedChange): boolean {
     if (!this.#all?.isOutdatedBy(change)) return !this.#isComplete;

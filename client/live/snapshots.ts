@@ -1,7 +1,8 @@
 /**
- * The revisions that the live views of a client are reading, with their answers. An outdated view
- * joins the revision of another view if that has the changes which it knows of, and equal reads at
- * one revision are sent once.
+ * Lets the live views of a client (`live_view.ts`) share their reads. A _snapshot_ here is a
+ * revision that views are reading, with the answers that they have got at that revision. A view
+ * that must run again joins the snapshot of another view, if that snapshot has all changes that the
+ * view has heard of. Equal reads in one snapshot are sent once. `view_reader.ts` makes these reads.
  *
  * Errors are never shared, because each run has its own timeout and signal.
  *
@@ -31,7 +32,7 @@ export interface Shared<Answer> extends Measured<Answer> {
 
 /** One state of the store, and the answers that runs have got there. @internal */
 export class SharedSnapshot {
-  /** It has no `results`. */
+  /** The response that has chosen the revision, without its `results`. */
   readonly pinned: SnapshotResult;
   /** By the id of the read. Null after an error. */
   readonly #answers = new Map<string, Promise<Shared<unknown> | null>>();
@@ -74,7 +75,10 @@ export class SharedShardKey {
   /** A request that is choosing a revision. It never rejects. */
   #pinning: Promise<unknown> | undefined;
 
-  /** A snapshot with at least this revision, or else the result of `pin`. */
+  /**
+   * A snapshot with at least this revision. If there is none, it calls `pin`, which asks the store
+   * for the current revision.
+   */
   async join(
     revision: number,
     pin: () => Promise<SharedSnapshot>,

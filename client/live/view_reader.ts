@@ -1,5 +1,6 @@
 /**
- * Answers the reads of one run of a live view, each from the first of these sources:
+ * Answers the reads of one run of a live view's function (`live_view.ts`), each from the first of
+ * these sources:
  *
  * 1. An equal read of another view at the same revision (`snapshots.ts`).
  * 2. The view's last run, if no change has touched the read (`kept_answers.ts`).
@@ -7,6 +8,9 @@
  *
  * Two reads are equal if they have the same id. An id is made of the whole request, and of the
  * identity of each schema that has a part in the answer.
+ *
+ * Before its first read, a run _pins_ a revision: it joins the revision of another view, or asks
+ * the store for the current revision. All reads of the run see that revision.
  *
  * @module
  */
@@ -71,7 +75,10 @@ interface Read<Answer> {
   readsOf?(answer: Answer): Partial<RunReads> | undefined;
 }
 
-/** The first entries of a range, and unless these are all, the ranges with them and after them. */
+/**
+ * The first entries of a range. If the range may have more, `cut` divides it into the part that was
+ * read, and the rest.
+ */
 interface ListPart {
   readonly entries: readonly Entry[];
   readonly cut?: { readonly read: Span; readonly rest: Span };
@@ -81,8 +88,8 @@ interface ListPart {
 export interface ViewReaderOptions {
   readonly snapshots: Snapshots;
   /**
-   * The shard key of the last run, and the revision that the run needs at least. Without that, the
-   * run reads the current revision.
+   * The hash of the last run's shard key, and the lowest revision that this run may read. If it is
+   * undefined, the run reads the current revision.
    */
   readonly after: { hash: number; revision: number } | undefined;
   readonly kept: KeptAnswers | undefined;
@@ -109,7 +116,10 @@ export class ViewReader implements SharedReader {
   #bytes = 0;
   /** How many reads have begun, and have no answer in `#answers`. */
   #unkept = 0;
-  /** Of the shared reads before the run's start: the sum of their times, and their first moment. */
+  /**
+   * For the reads that this run shares, and that other views have sent before its start: how long
+   * they took until that start, and when the first was sent.
+   */
   readonly #earlier = { sumMs: 0, firstMs: this.#startMs };
 
   /** `requests` are those for the whole database. */
@@ -160,7 +170,8 @@ export class ViewReader implements SharedReader {
       ? idOfGet(read.key)
       : read.type === "query" && this.#idOfQuery(read);
     const isKept = id && this.#options.kept?.get(id);
-    // Such a request waits for an update of its key, which other views must not wait for.
+    // A request for a key with a turn waits for an earlier write of that key (`waiting/turns.ts`),
+    // which other views must not wait for.
     const isDelayed = this.#requests.shards.turns.isTaken([first]);
     const opened = send(isKept ? probeOf(first) : read).then((pinned) => {
       const snapshot = shared.open(pinned), [result] = pinned.results;
@@ -331,6 +342,8 @@ export class ViewReader implements SharedReader {
     const shared = await this.#snapshot!.answer(id, sendOwn);
     const { sentMs, answeredMs, hasTtl } = shared, earlier = this.#earlier;
     if (isOwn || sentMs > this.#startMs) return shared;
+    // The read was sent before this run began, and a TTL may have been renewed since then without a
+    // new revision.
     if (hasTtl && this.#isCurrent) return await sendOwn();
     earlier.sumMs += Math.min(answeredMs, this.#startMs) - sentMs;
     earlier.firstMs = Math.min(earlier.firstMs, sentMs);
@@ -360,8 +373,9 @@ function probeOf(target: FullTarget): Operation {
 }
 
 /**
- * A request without the state that it reads. Its `check` counts by identity: it grows until the
- * request is sent, and says what is known about one schema.
+ * A request without the revision that it reads, for use as an id. Its `check` is replaced by a
+ * number for that object. The object says what is known about one schema
+ * (`operations/index_checks.ts`), and its content can change until the request is sent.
  */
 function withoutState(request: { check?: object | undefined }): object {
   const check = request.check && numberOf(request.check);
@@ -414,7 +428,10 @@ function measure<Answer>(
   };
 }
 
-/** An id can be long, and the reads of a kept answer take about as much memory again. */
+/**
+ * Adds the memory of an answer's id, twice. An id can be long, and the reads of a kept answer take
+ * about as much memory again.
+ */
 function withId<Answer>(
   measured: Measured<Answer>,
   id: string,
