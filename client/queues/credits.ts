@@ -1,14 +1,16 @@
 /**
- * Divides the credits of a listener's `concurrency` among the shards. A shard hands out a job only
- * for a credit of its own, so no job waits in a busy listener while another listener is idle.
+ * Divides the `concurrency` of a listener for all tenants among the shards, for `shared_pool.ts`. A
+ * _credit_ is one unit of `concurrency`. A shard hands out a job only for a credit of its own, so
+ * no job waits in a busy listener while another listener is idle. A job that waited in a listener
+ * would also be beyond the reach of a pause and a cancel.
  *
  * A credit stays in its shard until another shard has a backlog, so the next job of the same shard
  * needs no request. Shards with a backlog get equal parts, and take turns for the remainder.
  *
- * A _credit_ is one unit of `concurrency`. A listener's _capacity_ in a shard is the credits that
- * it has given to that shard (`store/queues/capacities.ts`). A job that waited in a listener would
- * be beyond the reach of a pause and a cancel, too. The price: moving a credit takes a small write
- * in both shards, and a shard that needs over a second to send a job loses its turn.
+ * A listener's _capacity_ in a shard is the credits that it has given to that shard
+ * (`store/queues/capacities.ts`). The price of this scheme: moving a credit takes a small write in
+ * both shards, and a shard that needs over a second to send a job may lose its credits to other
+ * shards.
  *
  * @module
  */
@@ -18,7 +20,8 @@ export interface Share {
   /** The shard hands out jobs while fewer than this many credits are used. */
   credits: number;
   /**
-   * The credits of the shard's jobs. They exceed `credits` if they should move when the jobs end.
+   * The credits that the shard's jobs take. This exceeds `credits` if some of them will go to other
+   * shards when the jobs end.
    */
   readonly used: number;
   /** Up to how many credits the shard may collect from idle shards; 0 unless it has a backlog. */
@@ -28,13 +31,16 @@ export interface Share {
   /** Among equal shards with a backlog, the lowest turn gets the next credit. */
   readonly turn: number;
   /**
-   * The same for shards without a backlog. It is random, so that idle listeners cover all shards.
+   * Like `turn`, for shards without a backlog. It is random, so that idle listeners cover all
+   * shards.
    */
   readonly rank: number;
 }
 
+/** The credits of a share that no other share can have now. */
 const claimOf = ({ credits, used }: Share) => Math.max(credits, used);
 const spareOf = ({ credits, used }: Share) => Math.max(0, credits - used);
+/** How many more credits a share with a backlog asks for. */
 const lackOf = ({ credits, used, wanted }: Share) =>
   Math.max(credits, used + 1, wanted) - Math.max(credits, used);
 const byNeed = (a: Share, b: Share) =>

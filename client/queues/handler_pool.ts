@@ -1,8 +1,8 @@
 /**
  * Decides when the handlers of a listener start. The listener's sessions hold the messages that
- * wait (`listener_session.ts`). A handler starts if one of the `concurrency` credits is free, and
- * the lease of its session is certain not to have expired. The job keeps that credit while its
- * state is `running` (`job_state.ts`).
+ * wait (`listener_session.ts`). A _credit_ is one unit of the listener's `concurrency`. A handler
+ * starts if a credit is free, and the lease of its session is certain not to have expired. The job
+ * keeps that credit while its state is `running` (`job_state.ts`).
  *
  * This class serves a listener of one queue, which has one session at a time. `shared_pool.ts`
  * extends it for a listener for all tenants, which has a session for each shard.
@@ -32,7 +32,10 @@ export class HandlerPool {
   /** The jobs of all sessions. A handler can outlast its session, and then still counts here. */
   readonly totals = new JobCounts();
   protected readonly concurrency: number;
-  /** The number of runs in progress. Unlike `totals.running`, it includes the stalled jobs. */
+  /**
+   * The number of runs in progress. Unlike `totals.running`, it includes the stalled jobs, whose
+   * calls get no answer (`job_state.ts`).
+   */
   #runCount = 0;
 
   constructor(concurrency: number) {
@@ -79,8 +82,9 @@ export class HandlerPool {
   protected startJobs(): void {
     for (const session of this.sessions) {
       while (this.totals.running < this.concurrency && session.hasWaiting) {
-        // Another suspect runs in this process, and a crash would count against both. Closing the
-        // session gives this suspect back to the store (`isolation.ts`).
+        // The next message is a suspect: it may be what crashes the program. Another suspect runs
+        // in this process, and a crash would count against both. Closing the session gives this
+        // suspect back to the store (`isolation.ts`).
         if (isolation.reserved && session.isNextBlamable) {
           return session.close();
         }

@@ -23,9 +23,9 @@ import { after, clearTimeout, delay } from "../../base/time/timer.ts";
  */
 const HAND_BACK_MS = 250;
 /**
- * A suspect without crashes keeps other suspects out for at most this time, and each crash
- * multiplies the time by `GROWTH`, up to 36 hours before the last crash. Without a limit, a job
- * that waits for the result of another suspect would wait for ever.
+ * A suspect without crashes keeps other suspects out for at most this time. Each crash multiplies
+ * the time by `GROWTH`, up to 36 hours in the last run before the suspect becomes a dead letter.
+ * Without a limit, a job that waits for the result of another suspect would wait for ever.
  */
 const RESERVED_MS = 500;
 const GROWTH = 4;

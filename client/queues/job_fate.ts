@@ -47,7 +47,10 @@ export interface FailedJob {
   /** How many timeouts of the store's calls the listener has excused in this delivery. */
   readonly timeouts: number;
   readonly hasRateLimit: boolean;
-  /** True for a suspect in a listener for all tenants (`suspect_gate.ts`). */
+  /**
+   * True in a listener for all tenants for a suspect: a message that runs alone, because it may
+   * crash the program (`suspect_gate.ts`).
+   */
   readonly isTenantsSuspect: boolean;
   /** False if the job's session starts no more handlers. */
   readonly isSessionOpen: boolean;
@@ -99,7 +102,7 @@ function isExcused(job: FailedJob, kind: FailureKind): boolean {
 
 /** True if the listener must not keep the message until its next run. */
 function mustWaitInStore(job: FailedJob): boolean {
-  // A delivery allows one start. Only the store can give another place in the rate limit.
+  // Under a rate limit, each delivery allows only one start, so the next run needs a new delivery.
   if (job.hasRateLimit) return true;
   // No other job starts beside a suspect, so all other tenants of its shard would have to wait.
   if (job.isTenantsSuspect) return true;

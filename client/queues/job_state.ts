@@ -17,10 +17,10 @@
  */
 
 /**
- * Only a `running` job takes a credit of `concurrency`. The handler of a `stalled` job waits for a
- * call that gets no answer (`shared_pool.ts`). The handler of a `refused` job has failed through
- * no fault of its own, as when the store has refused one of its calls, and will run again
- * (`job_fate.ts`).
+ * Only a `running` job counts for the listener's `concurrency`. The handler of a `stalled` job
+ * waits for a call that gets no answer (`shared_pool.ts`). The handler of a `refused` job has
+ * failed through no fault of its own, as when the store has refused one of its calls, and will run
+ * again (`job_fate.ts`).
  */
 export type JobState =
   | "unstarted"

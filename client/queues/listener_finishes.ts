@@ -83,9 +83,10 @@ export class Finishes {
         await this.#requests.finishMessages(finishes);
         break;
       } catch (error) {
-        // A single message that is no longer held fails the whole transaction. So do two tenants,
-        // if the client is connected to one shard by its name, and so computes no hashes, and
-        // messages that together exceed the budget of a transaction.
+        // A single message that is no longer held fails the whole transaction. So do messages that
+        // together exceed the budget of a transaction, and the messages of two tenants. These share
+        // a batch if the client is connected to one shard by its name, and so computes no hashes.
+        // In all these cases, each finish is sent again alone.
         if (
           hasCode(
             error,

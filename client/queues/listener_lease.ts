@@ -3,7 +3,9 @@
  *
  * Unlike a `Lease`, it never gives up by itself. The store's clock stands still while the store is
  * down, so the lease may well exist after a long silence, and the listener can then still complete
- * its jobs. Only the store's answer LEASE_NOT_FOUND ends the lease.
+ * its jobs. Only the store's answer LEASE_NOT_FOUND ends the lease. While the lease is _in doubt_,
+ * it may have ended, so the listener starts no handler, and aborts the signals of its running
+ * handlers.
  *
  * ```text
  *             no renewal for its TTL, outages not counted
@@ -12,8 +14,8 @@
  *      └───────────────▶ lost ◀── LEASE_NOT_FOUND ───────────┘
  * ```
  *
- * So a listener whose connections a firewall refuses learns late that it has lost its messages. The
- * store refuses its commits all the same.
+ * Refused connections count as an outage. So a listener whose connections a firewall refuses learns
+ * late that it has lost its messages. The store refuses its commits all the same.
  *
  * @module
  */
@@ -74,6 +76,7 @@ export class ListenerLease {
   readonly #owner: Owner;
   readonly #options: ListenerLeaseOptions;
   readonly #intervalMs: number;
+  /** Sends further renewals, to other nodes, while a renewal has no answer. */
   readonly #spares: SpareRenewals;
   readonly #closed = new AbortController();
   readonly #dependent = { close: () => this.#lose(closedError()) };
@@ -156,6 +159,7 @@ export class ListenerLease {
     this.#renewalTimer = after(delayMs, () => {
       const nowMs = performance.now();
       if (this.#isRenewalLate(nowMs)) this.#blockedMs = nowMs;
+      // The lease doesn't age while the store is down, so the doubt is put off by this interval.
       if (this.#isStoreDown && this.#outlastsOutages && this.doubt === null) {
         this.#scheduleDoubt(this.#doubtAtMs + this.#intervalMs);
       }

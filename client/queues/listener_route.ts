@@ -1,6 +1,6 @@
 /**
- * Where a session of a listener gets its messages: from one queue, or from the queues of all
- * tenants in one shard (`client/tenants/shard_route.ts`).
+ * A _route_ says where a listener's session (`listener_session.ts`) gets its messages: from one
+ * queue, or from the queues of all tenants in one shard (`client/tenants/shard_route.ts`).
  *
  * @module
  */
@@ -30,6 +30,7 @@ export interface ListenerRoute {
   readonly streams: Pick<Owner, "retry">;
   /** Renews the lease, wherever splits have taken the lease. */
   readonly leaseOwner: Owner;
+  /** The queue of a message. Only a listener of all tenants gets an `origin` with each message. */
   sourceOf(origin: api.MessageOrigin | undefined): MessageSource;
   /** True if the messages of this queue come by this route. */
   covers(queue: Key): boolean;
@@ -39,7 +40,10 @@ export interface ListenerRoute {
    * @throws `error`, unless a split has divided the route.
    */
   successors(error: unknown, signal: AbortSignal): Promise<ListenerRoute[]>;
-  /** Only if `isShared`. It doesn't follow splits, because each half gets its own capacity. */
+  /**
+   * Only if `isShared`: tells the shard how many jobs it may hand out to the listener
+   * (`credits.ts`). It doesn't follow splits, because each half gets its own capacity.
+   */
   setCapacity?(
     request: api.SetCapacityRequest,
     signal: AbortSignal,

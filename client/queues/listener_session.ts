@@ -3,16 +3,18 @@
  * knows how they have ended. A message takes this way:
  *
  * 1. It arrives on a stream (`receiver`), and becomes a {@linkcode HeldJob} in `waiting`.
- * 2. The pool takes it from there when a credit is free (`handler_pool.ts`), and calls `handle`,
- *    which runs the program's handler.
+ * 2. The pool takes it from there when a _credit_, one unit of the listener's `concurrency`, is
+ *    free (`handler_pool.ts`), and calls `handle`, which runs the program's handler.
  * 3. The session sends the store a "finish", which completes the message, fails it, or gives it
  *    back. After a failure, the job may instead wait here, and return to step 2 (`job_fate.ts`).
  * 4. When the store has the finish, the session forgets the message.
  *
- * A listener begins a new session after it has lost its lease, or has given back a suspect
- * (`isolation.ts`). A listener for all tenants, whose routes are "shared", has a session for each
- * shard. When a shard splits, the sessions of its halves take over the messages at every step. So
- * after an `await`, the code uses `held.session` instead of `this`.
+ * A listener begins a new session after it has lost its lease, or has given back a _suspect_, a
+ * message that may crash the program (`isolation.ts`). A session's _route_ says where its messages
+ * come from (`listener_route.ts`). A listener for all tenants, whose routes are "shared", has a
+ * session for each shard. When a shard splits, the sessions of its halves take over the messages,
+ * whichever of the four steps these are in. So after an `await`, the code uses `held.session`
+ * instead of `this`.
  *
  * @module
  */

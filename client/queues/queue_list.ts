@@ -71,7 +71,9 @@ export async function declaredNames(
   );
 }
 
-/** The statuses of these declarations, each in all shards together. @internal */
+/**
+ * The status of each queue that is declared for all tenants, added up over all shards. @internal
+ */
 export function declaredStatuses(
   root: Requests,
   options: CallOptions,
@@ -91,7 +93,10 @@ export function joinShards(
   return [...byPath.keys()].sort().map((path) => byPath.get(path)!);
 }
 
-/** `prefix` replaces the prefix of `requests`, but not its shards. */
+/**
+ * The statuses of the queues below the prefix of `requests`, or below `prefix` if that is given. In
+ * both cases, it asks the shards that can have keys with the prefix of `requests`.
+ */
 async function statusesOf(
   requests: Requests,
   { prefix, skipDeclared, ...options }: ListQueuesOptions & {

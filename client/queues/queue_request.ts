@@ -1,5 +1,7 @@
 /**
- * Asks a node about a queue, without the long lists that the caller doesn't need.
+ * Makes the request for the method `GetQueue` of `proto/kvstore.proto`. The response can have long
+ * lists of listeners, schedules and tenants' backlogs, so the request skips each list that the
+ * caller doesn't need.
  *
  * @module
  */

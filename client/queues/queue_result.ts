@@ -81,7 +81,9 @@ export async function awaitResult(
   throw new DkvError("MESSAGE_FAILED", text, { cause: message.error });
 }
 
-/** The message after a response, which leaves out what the stream has sent before. */
+/**
+ * Applies a response to the `known` message. A response leaves out what the stream has sent before.
+ */
 function updated(
   known: api.QueueMessage | null,
   { message, hasSameValue, progress }: api.WatchMessageResponse,

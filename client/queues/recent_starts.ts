@@ -1,7 +1,8 @@
 /**
- * Keeps the starts of one listener within the rate limit, whatever delays its deliveries.
- * `delivery_ages.ts` tolerates a steady delay. When such a delay ends, the last slow deliveries and
- * the first quick deliveries arrive together, and would all start.
+ * Keeps the starts of one listener's handlers within the queue's rate limit, whatever delays the
+ * deliveries. `listener_session.ts` asks before each start, and gives the message back if it is too
+ * early. `delivery_ages.ts` tolerates a steady delay. When such a delay ends, the last slow
+ * deliveries and the first quick deliveries arrive together, and would all start.
  *
  * @module
  */

@@ -7,8 +7,8 @@
  *
  * Returning the message to its queue would be a write, for which the store has no room. The
  * listener would then get the next message, whose handler would cause its effects outside dkv and
- * be refused, too. Only a queue with a rate limit gets the message back, because the limit counts
- * deliveries, so each run needs one.
+ * be refused, too. `job_fate.ts` has the few exceptions. For example, a queue with a rate limit
+ * gets the message back, because the limit counts deliveries, so each run needs one.
  *
  * So that a full store can still finish jobs, listeners and their commits may exceed the quota and
  * the limits of the disks by a fixed margin (`hasMargin` in `store/users/footprint.ts`).
@@ -70,6 +70,7 @@ function isRefusal(error: DkvError): boolean {
 }
 
 function kindOfStoreError(error: DkvError): FailureKind {
+  // This error has the code QUOTA_EXCEEDED, but comes from a limit of the program itself.
   if (error instanceof MirrorTooLargeError) return "fault";
   if (isRefusal(error) || error.code === "INDEX_NOT_READY") return "refusal";
   if (!hasCode(error, "DEADLINE_EXCEEDED", "OUTCOME_UNKNOWN")) return "fault";

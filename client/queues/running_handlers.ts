@@ -51,8 +51,8 @@ export class RunningHandlers {
     this.#timerAtMs = atMs;
     clearTimeout(this.#timer);
     this.#timer = after(atMs - performance.now(), () => {
-      // After the event loop was blocked, what a handler awaits may have been ready for long. The
-      // second timer lets such a handler settle first.
+      // After the event loop was blocked, the promise that a handler awaits may have been ready
+      // long before its time limit. The second timer lets such a handler settle first.
       const nowMs = performance.now();
       this.#timer = after(0, () => this.#timeOutThrough(nowMs));
     });

@@ -1,6 +1,8 @@
 /**
- * One shard's part of a listener for all tenants (`credits.ts`). It tells the shard its capacity,
- * one request at a time, and notes whether the shard has a backlog, and whether the shard answers.
+ * One shard's part of a listener for all tenants. `credits.ts` divides the listener's `concurrency`
+ * among these shares, in units called _credits_, and explains the fields of `Share`. A share tells
+ * its shard its _capacity_: how many jobs the shard may hand out to the listener. It sends one such
+ * request at a time, and notes whether the shard has a backlog, and whether the shard answers.
  *
  * @module
  */
@@ -15,12 +17,16 @@ import type { ListenerSession } from "./listener_session.ts";
 import type { Share } from "./credits.ts";
 
 /**
- * A shard gives no answer if a wait has lasted this many ticks of `shared_pool.ts`. With a clock
- * instead, a handler that blocks the event loop would make all shards seem silent.
+ * A shard counts as silent once a wait for it has lasted this many ticks of the timer in
+ * `shared_pool.ts`, that is, a second. With a clock instead, a handler that blocks the event loop
+ * would make all shards seem silent.
  */
 export const SILENCE_TICKS = 5;
 
-/** All shares count together, because the halves of a split inherit their parent's version. */
+/**
+ * The store ignores a capacity with an older version than the one that it has. All shares use one
+ * counter, because the halves of a split inherit their parent's version.
+ */
 let lastVersion = 0;
 
 export class ShardShare implements Share {
@@ -94,7 +100,10 @@ export class ShardShare implements Share {
     if (this.#idleTicks >= SILENCE_TICKS) this.wanted = 0;
   }
 
-  /** Takes a response of a stream, whose request had the capacity `opened`. */
+  /**
+   * Takes a response of a stream, whose request had the capacity `opened`. The response has
+   * `exhausted` while the shard has more jobs than its capacity lets it hand out.
+   */
   receive(
     { messages, exhausted }: api.ListenResponse,
     opened: api.Capacity,
@@ -113,7 +122,11 @@ export class ShardShare implements Share {
       : 0;
   }
 
-  /** Tells the shard its credits, if they have changed. Jobs that wait for the store get more. */
+  /**
+   * Tells the shard its credits, if they have changed. The shard also counts the jobs that wait for
+   * the store, so it gets a further credit for each. While there are such jobs, `tenantCredits`
+   * keeps one tenant from having more than `concurrency` jobs in the listener.
+   */
   publish(concurrency: number): void {
     const waiting = Math.min(
       this.#session.counts.waitingForStore,
@@ -149,7 +162,7 @@ export class ShardShare implements Share {
         attempts = 0;
         if (wasSilent) this.#onAnswer();
       } catch (error) {
-        // The stream follows a split, and ends with the client.
+        // A split or a closed client isn't reported, because the session's stream deals with both.
         if (
           !signal.aborted && !isOutage(error) &&
           !hasCode(error, "WRONG_SHARD", "CANCELLED")

@@ -1,19 +1,20 @@
 /**
- * The handlers of a listener for all tenants, which has a session for each shard.
+ * Decides when the handlers of a listener for all tenants start. Such a listener has a session for
+ * each shard. A _credit_ is one unit of its `concurrency`.
  *
  * Without `prefetch`, the pool divides its credits among the shards (`credits.ts`). It never waits
  * for a shard to give up a credit, because that shard may be down. If a job then arrives without a
  * free handler, the pool gives the job back at once. With `prefetch`, each shard has all credits.
  *
- * A job that waits for the store has no credit, so one tenant's trouble doesn't stop the other
- * tenants (`job_state.ts`). When a stalled job gets its answer, the job goes on at once, even above
- * `concurrency`. If it waited for a credit, the jobs with all credits could wait for ever for a
- * lock or a connection that the stalled job holds.
+ * A job _waits for the store_ while it is _stalled_, because a call of its handler has had no
+ * answer for a second, or while it is _refused_, and waits for its next run. Such a job has no
+ * credit, so one tenant's trouble doesn't stop the other tenants (`job_state.ts`). When a stalled
+ * job gets its answer, the job goes on at once, even above `concurrency`. If it waited for a
+ * credit, the jobs with all credits could wait for ever for a lock or a connection that the stalled
+ * job holds.
  *
- * A job is _stalled_ while it waits for the store's answer, and _refused_ while it waits for its
- * next run. A shard passes over a tenant of which the listener holds `concurrency` jobs. The
- * _route_ of a session says where its messages come from: from one queue, or, if the session is
- * _shared_, from the queues of all tenants in one shard.
+ * While the listener has jobs of a shard that wait for the store, that shard passes over each
+ * tenant of which the listener holds `concurrency` jobs (`shard_share.ts`).
  *
  * @module
  */
@@ -33,6 +34,7 @@ import { ShardShare, SILENCE_TICKS } from "./shard_share.ts";
 import { SuspectGate } from "./suspect_gate.ts";
 import { claimTurn } from "./turn_budget.ts";
 
+/** The interval of the timer that notices calls and shards without an answer. */
 const TICK_MS = 200;
 
 interface SharedPoolOptions {
@@ -44,6 +46,7 @@ interface SharedPoolOptions {
 export class SharedPool extends HandlerPool {
   readonly #options: SharedPoolOptions;
   readonly #shares = new WeakMap<ListenerSession, ShardShare>();
+  /** Lets a message that may crash the program run alone. */
   readonly #suspects = new SuspectGate(this.dispatch);
   /** The jobs whose contexts have open calls, with the ticks since their last answer. */
   readonly #calling = new Map<HeldJob, number>();
@@ -91,7 +94,9 @@ export class SharedPool extends HandlerPool {
   }
 
   /**
-   * How many credits new jobs may take. Each running job can stall, so it counts for that limit.
+   * How many credits new jobs may take. The number of jobs that wait for the store has a limit, and
+   * each running job may come to wait, too. So near that limit, there are fewer credits than
+   * `concurrency`.
    */
   get #credits(): number {
     const jobsMax = Math.max(
@@ -194,7 +199,10 @@ export class SharedPool extends HandlerPool {
 
   // ---------------------------------------------------------------- dividing credits
 
-  /** Waits for the end of the iteration, by which quick handlers have freed their credits. */
+  /**
+   * Gives back surplus jobs, and divides the credits anew. It does so at the end of this iteration
+   * of the event loop, by which quick handlers have freed their credits.
+   */
   #settleSoon(): void {
     if (this.#isSettling) return;
     this.#isSettling = true;
@@ -233,6 +241,7 @@ export class SharedPool extends HandlerPool {
     return Math.max(0, session.waiting.length - completing);
   }
 
+  /** Gives each waiting job back to the store for which no credit is free. */
   #giveBackSurplus(): void {
     let free = Math.max(0, this.#free);
     for (const session of this.sessions) {

@@ -1,8 +1,9 @@
 /**
  * Isolates _suspects_, the messages that may crash the program (`isolation.ts`), in a listener for
  * all tenants. A shard keeps only its own messages away from a suspect. So the listener starts no
- * message of another shard until the store knows how the suspect has ended. Otherwise, their
- * crashes would make a harmless suspect a dead letter.
+ * message of another shard until the store knows how the suspect has ended. Otherwise, a crash that
+ * such a message causes would count against the suspect, and could make a harmless suspect a dead
+ * letter.
  *
  * @module
  */
@@ -24,12 +25,18 @@ export class SuspectGate {
   #isolated: { readonly held: HeldJob; readonly endMs: number } | null = null;
   #timer: Timer | undefined;
 
-  /** `retry` is called when a wait is over. */
+  /**
+   * `retry` is called when a wait is over, so that the pool (`shared_pool.ts`) tries to start jobs
+   * again.
+   */
   constructor(retry: () => void) {
     this.#retry = retry;
   }
 
-  /** True while a suspect keeps all other messages out. A wait for the store ends that. */
+  /**
+   * True while a suspect keeps all other messages out. A suspect whose calls the store refuses, or
+   * doesn't answer, keeps no message out.
+   */
   isShut(nowMs: number): boolean {
     if (this.#isolated === null) return false;
     const { held, endMs } = this.#isolated;

@@ -3,8 +3,10 @@
  * handler right after another, so a thousand handlers that compute for 20 ms each would block the
  * program for 20 seconds. No lease would be renewed in that time, and no finished job reported.
  *
- * All listeners of a program share one budget, because they share the event loop. Only the starts
- * of handlers are spaced out: handlers that resume together after an `await` block as one.
+ * So handlers start only within a budget of time in each _turn_, which here is one iteration of the
+ * event loop. All listeners of a program share that budget, because they share the event loop. Only
+ * the starts of handlers are spaced out: handlers that resume together after an `await` block as
+ * one.
  *
  * @module
  */
