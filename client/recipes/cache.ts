@@ -3,13 +3,14 @@
  * have changed. The feed carries no values, so writes of other keys cost the cache only a few bytes
  * each.
  *
- * The cache creates a key's slot before it reads the key, so that it also records a change that
- * arrives during the read. The response is kept only if it is at least as new as each such change.
+ * A _slot_ is what the cache has of one key. The cache creates a key's slot before it reads the
+ * key, so that it also records a change that arrives during the read. The response is kept only if
+ * it is at least as new as each such change.
  *
  * Callers that miss a key during its read wait for that read, instead of sending their own. A write
  * of this client empties the slot of its key, so later callers don't find the read from before the
- * write. A plain put of a cached key takes the place of the next read, because the cache can build
- * the new entry from the put and its response.
+ * write. A put of a cached key, without a TTL or a lease, takes the place of the next read, because
+ * the cache can build the new entry from the put and its response.
  *
  * A caller that shares a read may have to read again, say because the starter of the read aborts.
  * If this client had written the key meanwhile, the caller would see a write that was called later.
@@ -247,13 +248,17 @@ export class Cache implements Disposable {
     if (joiners.fallback !== null) {
       return await joiners.fallback.resultFor(caller);
     }
-    // The key had no turn when the caller joined, so its present turns belong to later calls.
+    // No write of the key was waiting to be sent when the caller joined (`waiting/turns.ts`). So
+    // any write that waits now is a later call, and `withTurn` lets this read pass it.
     return await this.#miss(name, { ...caller, hasWholeTimeout: false }, {
       requests: this.#requests.withTurn(),
     });
   }
 
-  /** Sends a read for the joiners of a key, which has no signal and outlasts their timeouts. */
+  /**
+   * Sends the fallback read for the callers that share a read of a key. The fallback read has no
+   * signal, and outlasts their timeouts.
+   */
   #sendFallback(name: string): void {
     const joiners = this.#joiners.get(name);
     if (joiners === undefined) return;

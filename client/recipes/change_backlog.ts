@@ -1,7 +1,7 @@
 /**
- * The changes that a feed has received, but can't apply yet, because an asynchronous schema is
- * still checking a value. Later changes wait behind them, or a mirror would show its writes out of
- * order.
+ * The changes that a feed (`feed.ts`) has received, but can't apply yet, because an asynchronous
+ * schema is still checking a value. Later changes wait behind them, or a mirror would show its
+ * writes out of order.
  *
  * @module
  */
@@ -26,10 +26,11 @@ export class ChangeBacklog {
   }
 
   /**
-   * Calls `apply` once the `checks` and all earlier batches are done. It returns false if it
+   * Calls `apply` once the `checks` and all earlier batches are done. `apply` returns false if it
    * has dropped the changes.
    *
-   * @throws {DkvError} REVISION_COMPACTED if the backlog is full, so that the copy starts over.
+   * @throws {DkvError} REVISION_COMPACTED if the backlog is full, so that the mirror loads its keys
+   *   again, as it does after a compaction.
    */
   add(
     apply: () => boolean,

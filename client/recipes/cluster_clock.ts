@@ -1,7 +1,9 @@
 /**
  * Estimates the time of the cluster, by which the keys of a cache or a mirror expire. This
  * program's own time of day may be wrong, so the estimate is the time that a node has last sent,
- * plus the time that has passed since.
+ * plus the time that has passed since. A _jump_ is time that has passed on this machine's wall
+ * clock, but not by `performance.now()` (`transport/elapsed_time.ts`). Either the machine was
+ * suspended, or its clock was set ahead.
  *
  * @module
  */
@@ -27,7 +29,10 @@ export class ClusterClock {
     return this.#offsetMs > -Infinity;
   }
 
-  /** The cluster's time at a value of `elapsedMs()`. Each new jump counts as a suspension. */
+  /**
+   * The latest time that the cluster can have at a value of `elapsedMs()`. Each jump since a node
+   * was last asked counts as time that has really passed.
+   */
   latestAt(elapsedMs: number): number {
     return elapsedMs - this.#skippedMs + this.#offsetMs;
   }

@@ -1,6 +1,7 @@
 /**
- * Elections among programs: one leads, the others wait, and any program can observe the leader. Not
- * to be confused with the election of the cluster's leader, in `replicate/election.ts`.
+ * Elections among programs: one leads, the others wait, and any program can observe the leader. An
+ * election works like a lock (`candidate.ts`). It is not to be confused with the election of the
+ * cluster's leader, in `replicate/election.ts`.
  *
  * @module
  */

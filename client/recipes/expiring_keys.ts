@@ -1,6 +1,7 @@
 /**
- * The names of a mirror's keys that have a TTL, sorted by the end of that TTL. The mirror's work
- * therefore follows the keys that expire, not the keys that stay.
+ * The names of a mirror's keys that have a TTL, sorted by the end of that TTL. A mirror
+ * (`mirror.ts`) reads each such key again shortly before that end, because the TTL may have been
+ * renewed. With this order, it finds these keys without a loop over all its keys.
  *
  * @module
  */

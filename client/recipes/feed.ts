@@ -228,6 +228,7 @@ export class Feeds {
     if (this.freshUntilMs > -Infinity) this.confirmed.resolve();
   }
 
+  /** This method and `track` implement `WriteTracker` (`transport/connections.ts`). */
   beforeWrite(targets: readonly FullTarget[]): void {
     if (this.copy.beforeWrite === undefined) return;
     for (const name of this.#namesOf(targets.filter(isKey))) {
@@ -283,7 +284,9 @@ export class Feeds {
     for (const feed of this.all) feed.stop();
   }
 
-  /** The names, without the prefix, of those keys of data that have the prefix. */
+  /**
+   * The names, without the prefix, of the keys that have the prefix and aren't bookkeeping keys.
+   */
   #namesOf(keys: readonly Key[]): string[] {
     const { prefix } = this;
     return keys.map(toBytes).filter((key) =>
@@ -292,7 +295,7 @@ export class Feeds {
       .map((key) => nameOf(prefix.strip(key)));
   }
 
-  /** The feeds that can deliver the changes of keys with a result of `Shards.hashOf`. */
+  /** The feeds that can deliver the changes of keys whose shard key has this hash; all for null. */
   #with(shardHash: number | null): readonly Feed[] {
     if (shardHash === null || !this.shards.isSharded) return this.all;
     return this.all.filter(({ shard }) => this.shards.has(shard, shardHash));

@@ -217,7 +217,7 @@ export class Mirror implements Disposable {
     return !feeds.isExpired(entry, elapsedMs());
   }
 
-  /** Replaces the keys of a feed in one step. */
+  /** Loads the keys of a feed, and then replaces its old keys all at once. */
   async #load(feed: Feed, state: LoadedState): Promise<void> {
     const { prefix, range, closing: { signal } } = this.#feeds;
     const source = "entries" in state
@@ -239,6 +239,11 @@ export class Mirror implements Disposable {
     }
   }
 
+  /**
+   * Call when a feed's watch has failed. Before the first copy, the error fails `open`, unless it
+   * is a compaction, or an outage that `timeoutMs` may outlast. An error that won't pass by itself
+   * also drops the feed's keys, and makes reads throw.
+   */
   #lose(feed: Feed, error: unknown, { timeoutMs }: MirrorOptions): void {
     const opensAgain = hasCode(error, "REVISION_COMPACTED") ||
       (timeoutMs !== undefined && isOutage(error));
@@ -290,6 +295,9 @@ export class Mirror implements Disposable {
     );
   }
 
+  /**
+   * Reads the keys again whose TTL is about to end, to learn whether another client has renewed it.
+   */
   async #renew(): Promise<void> {
     clearTimeout(this.#renewTimer);
     this.#renewAtMs = -Infinity; // No timer begins another round meanwhile.
@@ -327,7 +335,8 @@ export class Mirror implements Disposable {
       const item = this.#items.get(name);
       if (item?.entry.modRevision !== modRevision) return;
       if (entry?.modRevision === modRevision) {
-        // A collection finds its schema's answer by the old entry's bytes.
+        // Keeps the old array of bytes, by which a collection finds the value that its schema has
+        // parsed.
         const { value } = item.entry;
         this.#set(name, { ...item, entry: new Entry({ ...entry, value }) });
       }

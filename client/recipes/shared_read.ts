@@ -1,8 +1,8 @@
 /**
- * A read of one key that several callers of a cache wait for. The read has the timeout and the
- * signal of the caller that has started it, so a read that nobody joins costs no extra timer. The
- * callers that join keep their own timeouts and signals, and read again if the first caller gives
- * up.
+ * A read of one key that several callers of a cache (`cache.ts`) wait for. The read has the timeout
+ * and the signal of the caller that has started it, so a read that nobody joins costs no extra
+ * timer. The callers that join keep their own timeouts and signals, and read again if the first
+ * caller gives up.
  *
  * @module
  */
@@ -69,7 +69,8 @@ export class SharedRead<Result = Entry | null | undefined> {
     caller: Caller,
   ): Promise<Outcome> {
     const { signal } = caller;
-    // A read that times out first needs no second deadline, and its error names the cause.
+    // If the read times out before the caller does, the caller needs no timer of its own, and gets
+    // the read's error, which names the cause.
     const timeoutMs = endOf(this.#starter) <= endOf(caller)
       ? undefined
       : timeLeftMs(caller, performance.now());
