@@ -1,6 +1,7 @@
 /**
- * Finds the tenants whose queue has dead letters, and retries or drops these messages. It goes once
- * through the list of these queues, so it ends even if the messages fail again at once.
+ * Finds the tenants whose queue has dead letters, and retries or drops these messages, for
+ * `tenant_queues.ts`. It goes once through the list of these queues, so it ends even if the
+ * messages fail again at once.
  *
  * @module
  */

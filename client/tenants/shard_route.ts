@@ -1,7 +1,9 @@
 /**
- * The way to one shard's copy of a queue that is declared for every tenant. A split leaves the
+ * The route (`queues/listener_route.ts`) by which a listener for all tenants gets the messages of
+ * one shard. Each shard has its own copy of the queue's declaration. A split leaves the
  * declaration, its listeners and their leases in both halves, so the calls that stop a listener or
- * concern its lease go on in both. A capacity doesn't: each half's new session sets its own.
+ * concern its lease go on in both. The call that sets a _capacity_, the number of jobs that the
+ * shard may hand out to the listener, doesn't: each half's new session sets its own.
  *
  * @module
  */

@@ -1,5 +1,6 @@
 /**
- * A collection that is declared once, and that every tenant has.
+ * A collection that is declared once, and that every tenant has. With the prefix `guest/`, the
+ * records of the tenant `acme` are below `acme/guest/`. `tenant_indexes.ts` creates its indexes.
  *
  * @module
  */
@@ -26,6 +27,9 @@ import { TenantIndexes } from "./tenant_indexes.ts";
 import { migrateTenants } from "./tenant_migration.ts";
 import type { TenantNames } from "./tenant_names.ts";
 
+/**
+ * Lets the collections of a client that declare the same indexes share what is known about them.
+ */
 const known = new KnownIndexes((requests, declarations) =>
   new TenantIndexes(requests, declarations)
 );

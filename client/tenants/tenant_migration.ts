@@ -1,5 +1,8 @@
 /**
  * Migrates the records with one prefix in all tenants, for `TenantCollections.migrate`.
+ * `collections/migration.ts` rewrites the records, and this module only tells it how to find them
+ * in a shard. Keys below a reserved prefix belong to no tenant (`tenant_names.ts`), and are left
+ * out.
  *
  * @module
  */
@@ -15,7 +18,10 @@ import { keyOf, nameOf } from "../calls/keys.ts";
 import type { TenantNames } from "./tenant_names.ts";
 import { scanTenants } from "./tenant_scan.ts";
 
-/** `prefix` follows the tenant in the keys of the records. @internal */
+/**
+ * `prefix` follows the tenant in the keys of the records. `job` has the options of the migration.
+ * @internal
+ */
 export function migrateTenants<Old>(
   names: TenantNames,
   prefix: string,

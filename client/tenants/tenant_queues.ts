@@ -135,7 +135,7 @@ export class TenantQueues<
     checkOptions(options, LISTEN_OPTIONS);
     const bound = bindHandler((message, context) => {
       const { tenant } = message;
-      // Any text for such a name could be the name of another tenant.
+      // The tenant's name isn't UTF-8. Any text in its place could be the name of another tenant.
       if (tenant === undefined) {
         throw new GiveUpError("The name of the message's tenant isn't UTF-8");
       }
@@ -270,7 +270,8 @@ export class TenantQueues<
   }
 
   async #withDead(options: CallOptions): Promise<AsyncIterable<Queue[]>> {
-    // This checks the permission for all keys. The list would just leave out the other tenants.
+    // This throws unless the user may read all keys. The list of queues would silently leave out
+    // the tenants that the user may not read.
     await this.#describe(options);
     return queuesWithDead(this.#names, this.name, options);
   }

@@ -1,6 +1,6 @@
 /**
  * Reads the names of all tenants, or their records with one prefix (`ScanTenants` in
- * `proto/kvstore.proto`).
+ * `proto/kvstore.proto`). It merges the pages of all shards, for `Tenants.list` and for migrations.
  *
  * @module
  */
@@ -41,7 +41,8 @@ export async function* scanTenants(
     const pages = shard
       ? [await read(shard, limits)]
       : await root.across(ALL_KEYS, limits, read);
-    // Beyond the end of any shard's page, entries may be missing. They are all read again.
+    // A shard may have further entries after the end of its page. So only the entries before the
+    // earliest such end are yielded, and the next round reads the others again.
     const [end] = pages.map(({ next }) => next).filter(({ length }) =>
       length > 0
     ).sort(compareBytes);
