@@ -31,7 +31,7 @@ export function toError(
   return new DkvError("INTERNAL", text, { cause: error });
 }
 
-/** An `Error` message, which reports an error inside a stream. */
+/** The protobuf message `Error`, which reports an error inside a stream without ending the call. */
 export function fromError(
   { code, message, violation, isStored, advice }: DkvError,
 ):

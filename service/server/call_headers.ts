@@ -1,6 +1,6 @@
 /**
  * What the headers of a gRPC request mean: which method it calls, with which credentials, and in
- * which database.
+ * which database. `server_connection.ts` asks when a call begins.
  *
  * @module
  */
@@ -50,7 +50,10 @@ const OWN_API = "/kvstore.v1.";
 /** The paths of the APIs for programs, without health checks, reflection and Raft. */
 const API_PATH_REGEXP = /^\/(kvstore\.v1|etcdserverpb|v3(lock|election)pb)\./;
 
-/** True if a call counts as an operation here. A node that passes a call on counts it itself. */
+/**
+ * True if this node counts a call in its metrics (`operation_counts.ts`). A call that another node
+ * has passed on is counted by that node.
+ */
 export function isCounted(headers: Headers): boolean {
   return API_PATH_REGEXP.test(headerOf(headers, ":path") ?? "") &&
     headerOf(headers, PROXIED) === undefined;

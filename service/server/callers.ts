@@ -1,5 +1,6 @@
 /**
- * Tells who has made a call, and how long that caller will wait.
+ * Tells who has made a call, and how long that caller will wait. `handler.ts` gives both to each
+ * handler, as the options that the services take.
  *
  * @module
  */

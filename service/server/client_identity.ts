@@ -54,7 +54,7 @@ export class ClientIdentity {
     return this.#isUnauthenticated;
   }
 
-  /** True if another node has opened the connection. */
+  /** True if another node has opened the connection, for Raft or to pass calls on. */
   get isNode(): boolean {
     return this.#isNode;
   }

@@ -3,8 +3,9 @@
  * a better node. The node first tells the client to go away, with GOAWAY in HTTP/2 or with
  * `connection: close` in HTTP/1.1, and ends the socket only when the open calls are over.
  *
- * A node that is cut off must send its clients away: the clients of etcd and Deno KV keep a
- * connection as long as it works, and a load balancer chooses a node only for a new connection.
+ * A node that is cut off from the majority must send its clients away: the clients of etcd and Deno
+ * KV keep a connection as long as it works, and a load balancer chooses a node only for a new
+ * connection.
  *
  * @module
  */

@@ -25,7 +25,10 @@ export interface ConnectionState {
    * expired. Undefined for HTTP/2.
    */
   readonly isHttp1Late: boolean | undefined;
-  /** True if the connection is above the server's limit, and no other node has made a call. */
+  /**
+   * True for a _spare_ connection on which no other node has made a call. The server accepts spare
+   * connections above its limit, so that other nodes and health checks still get through.
+   */
   readonly isUnusedSpare: boolean;
   /** True if a frame is incomplete, or if received bytes wait to be parsed. */
   readonly hasPartialInput: boolean;

@@ -1,5 +1,6 @@
 /**
- * The context of a handler: the services of the call's database, and the parts of the node.
+ * The types of the _context_ that each handler of a gRPC method gets (`handler.ts`): the services
+ * of the call's database, and the parts of the node.
  *
  * @module
  */
@@ -35,7 +36,7 @@ export interface ApiOptions {
   readonly counts: OperationCounts;
   /** Whether the nodes have certificates, and serve clients only over TLS. */
   readonly isSecure: boolean;
-  /** Called after a failed assertion or if data is corrupt; stops the node. */
+  /** Called after a failed assertion or if data is corrupt: see `toError` in `call_errors.ts`. */
   onFatalError(error: unknown): void;
   log(text: string, fields: Record<string, unknown>): void;
 }
@@ -55,14 +56,15 @@ export interface GrpcOptions extends ApiOptions {
   readonly sampler: RequestSampler;
 }
 
-/** The context of a unary handler of any API. */
+/** The context of a handler of any API. Despite the name, handlers of streams get it, too. */
 export interface UnaryContext extends ApiOptions {
   /** For the database of the call. */
   readonly service: KeyValueService;
   /** Returns the context for another database. Null if the handlers serve the whole cluster. */
   readonly inDatabase: ((name: string) => UnaryContext) | null;
   /**
-   * True if the handlers run without a leader, even for a client that {@linkcode requiresLeader}.
+   * True if the handlers run without a leader, even for a client of etcd that has asked for an
+   * error in that case (`requiresLeader` in `handler.ts`).
    */
   readonly needsNoLeader?: boolean;
   /** Reads the write id of a call. Absent if the API has no write ids. */

@@ -34,7 +34,9 @@ export function contextOf<C extends UnaryContext>(
   throw context.service.admission.refusalOfUnauthenticated(caller) ?? refusal;
 }
 
-/** The context for the database that has the name in the call's metadata now. */
+/**
+ * The context for the database that the call's metadata names, whatever the id of that database.
+ */
 function contextByName<C extends UnaryContext>(
   context: C,
   call: ServerCall,

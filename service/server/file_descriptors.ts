@@ -3,7 +3,7 @@
  * next write to the journal would stop the node.
  *
  * The node has no permission to ask the system for its limit, so it counts the free descriptors by
- * opening a file many times.
+ * opening a file many times. A _shortage_ begins when such a count finds too few.
  *
  * @module
  */
@@ -11,8 +11,9 @@
 import type { Socket } from "node:net";
 
 /**
- * The descriptors that ordinary connections must leave free. Spare connections, TLS handshakes and
- * the sockets since the last count take some of these descriptors. The rest is for the disk.
+ * The descriptors that ordinary connections must leave free. Spare connections (`server.ts`), TLS
+ * handshakes and the sockets since the last count take some of these descriptors. The rest is for
+ * the disk.
  */
 const FREE_MIN = 128;
 /** The descriptors that TLS handshakes must leave free. */
@@ -44,7 +45,8 @@ export class FileDescriptors {
   /** Call for an accepted socket, and before an outgoing socket. False during a shortage. */
   take(): boolean {
     if (!this.#isShort && --this.#uncountedLeft <= 0) {
-      // The count leaves room for the burst to double. Otherwise, its cost would be quadratic.
+      // The count leaves room for the connecting sockets to double in number. With a fixed
+      // interval, the counts of a burst would take quadratic time.
       const burst = this.#connecting.size;
       this.#uncountedLeft = UNCOUNTED_MAX + burst;
       this.#isShort = !this.#canOpen(FREE_MIN + 2 * burst);
@@ -68,8 +70,8 @@ export class FileDescriptors {
   }
 
   /**
-   * Call when a socket has closed. That makes room for another socket, because counting would take
-   * a fifth of the time for short-lived clients.
+   * Call when a socket has closed. Another socket may then open without a count. Otherwise,
+   * counting would take a fifth of the time for short-lived clients.
    */
   release(): void {
     this.#uncountedLeft++;

@@ -1,5 +1,6 @@
 /**
- * Keeps a slow or eager client from filling a node's memory with the messages of a stream.
+ * Keeps a slow or eager client from filling a node's memory with the messages of a stream. The
+ * handlers of watches, pipelines and renewals of leases use it.
  *
  * @module
  */

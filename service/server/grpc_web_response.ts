@@ -1,6 +1,6 @@
 /**
  * Sends the response of a gRPC call in gRPC-Web: the messages as they are, and then a frame with
- * the trailers. The HTTP status is always 200.
+ * the trailers. The HTTP status is always 200. `translated_response.ts` drives the writer.
  *
  * @module
  */

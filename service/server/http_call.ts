@@ -1,6 +1,6 @@
 /**
- * A plain HTTP request on a connection of the server: collects the body, lets a route respond, and
- * sends the response at the pace of the client.
+ * A plain HTTP request on a connection of the server: collects the body, lets a route
+ * (`http_routes.ts`) respond, and sends the response at the pace of the client.
  *
  * @module
  */

@@ -14,8 +14,8 @@ import type { Cancel } from "../../base/time/clock.ts";
 import { ByteQueue } from "./request_input.ts";
 
 /**
- * One job parses at most this much of an unauthenticated client's input. The pieces are small
- * because a few bytes can start a call.
+ * One job of the scheduler parses at most this much of an unauthenticated client's input. The
+ * pieces are small because a few bytes can start a call.
  */
 const PIECE_BYTES = 1024;
 /**

@@ -1,7 +1,8 @@
 /**
- * Splits the body of a request into the JSON texts that follow each other in it. It also limits the
- * depth and the number of values of each text before the text is parsed, because two characters can
- * become an object of a hundred bytes.
+ * Splits the body of a request into the JSON texts that follow each other in it, for
+ * `json_call.ts`. Each text is one message of the call. It also limits the depth and the number of
+ * values of each text before the text is parsed, because two characters can become an object of a
+ * hundred bytes.
  *
  * @module
  */

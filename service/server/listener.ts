@@ -1,5 +1,5 @@
 /**
- * Accepts connections on one address.
+ * Accepts connections on one address for `server.ts`, and does their TLS handshakes.
  *
  * In Deno 2.9, a server of `node:net` can stop accepting connections without reporting an error.
  * {@linkcode Listener.renew} replaces such a server.
@@ -32,8 +32,8 @@ export interface ListenerOptions extends Address {
 const HANDSHAKE_MS_MAX = 10_000;
 /**
  * Replaces `LIMITS.handshakesMax` when handshakes would take the file descriptors of the disk. If
- * this limit applied during every shortage, a few clients could abort each handshake of another
- * node.
+ * this limit applied during every shortage of descriptors (`file_descriptors.ts`), a few clients
+ * could abort each handshake of another node.
  */
 const SCARCE_HANDSHAKES_MAX = 16;
 

@@ -1,6 +1,6 @@
 /**
  * The plain HTTP that a node serves: monitoring and gRPC-Web on both of its ports, etcd's gateway
- * on the gRPC port, and Deno KV and the console on the HTTP port.
+ * (its API in JSON) on the gRPC port, and Deno KV and the console on the HTTP port.
  *
  * @module
  */
@@ -83,6 +83,7 @@ export class NodeRoutes {
       routes: [web, gateway],
       routesForAnyHost: [
         monitoring,
+        // Other nodes pass requests of Deno KV on to this port (`proxy.ts`).
         (request) => isProxied(request) ? denoKv(request) : null,
       ],
       notFound:

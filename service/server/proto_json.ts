@@ -1,10 +1,11 @@
 /**
  * Converts between JSON and encoded protobuf messages of any type, by the mapping of
- * https://protobuf.dev/programming-guides/json/. It doesn't cover maps, floating-point fields and
- * Google's well-known types.
+ * https://protobuf.dev/programming-guides/json/. It serves the calls in JSON (`json_call.ts`). It
+ * doesn't cover maps, floating-point fields and Google's well-known types.
  *
- * Requests are read as leniently as by either version of grpc-gateway, except that an unknown enum
- * name is an error: version 2 takes it as 0, which turns a misspelled `NOT_EQUAL` into `EQUAL`.
+ * Requests are read as leniently as by either version of grpc-gateway, with which etcd serves JSON,
+ * except that an unknown enum name is an error: version 2 takes it as 0, which turns a misspelled
+ * `NOT_EQUAL` into `EQUAL`.
  *
  * @module
  */

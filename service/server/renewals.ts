@@ -11,7 +11,8 @@ import { limitInFlight } from "./flow_control.ts";
 
 /**
  * Serves a stream of lease renewals. They run concurrently; responses are sent in the order of the
- * requests. If `renew` rejects, the stream ends with that error.
+ * requests. If `renew` rejects, the stream ends with that error. `takeDetour` may hand the rest of
+ * the stream to another node, but only while no response is due.
  */
 export function serveRenewals<Request, Response>(
   call: DuplexStream<Request, Response>,

@@ -1,6 +1,6 @@
 /**
  * Queues for input that a connection or a call has received, but that must wait for a time slice of
- * the scheduler.
+ * the scheduler. This module also decompresses the messages of requests.
  *
  * @module
  */
@@ -138,7 +138,10 @@ export class RequestQueue {
   }
 }
 
-/** The bytes that a received message takes, with the unused end of a borrowed buffer. */
+/**
+ * The bytes that a received message takes, with the unused end of a buffer that is borrowed from
+ * the pool (`base/resources/buffer_pool.ts`).
+ */
 export function memoryOf(message: Uint8Array): number {
   return isBorrowed(message) ? message.buffer.byteLength : message.length;
 }

@@ -1,5 +1,7 @@
 /**
- * The limits with which the requests of clients are decoded.
+ * The limits with which the protobuf requests of gRPC and Deno KV are decoded. They bound the
+ * number of fields and the nesting, because a decoded message can take far more memory than its
+ * bytes.
  *
  * @module
  */

@@ -117,7 +117,8 @@ export class StreamUploads {
         this.#options.renewWindow();
       });
     } else this.#recentBytes += bytes;
-    // Batches of small operations need the wide window, too, if their client is far away.
+    // Batches of small operations need the wide window (`uploads.ts`), too, if their client is far
+    // away.
     if (bytes > LIMITS.initialWindowBytes) uploads.widen();
   }
 }

@@ -13,7 +13,10 @@ import type {
   OutputBudgets,
 } from "../../base/resources/resources.ts";
 
-/** For how many ticks a client may leave its responses unread while others wait for the memory. */
+/**
+ * For how many ticks, of about a second each, a client may leave its responses unread while others
+ * wait for the memory.
+ */
 const STALLED_TICKS_MAX = 2;
 
 export interface UnsentResponsesOptions {

@@ -1,9 +1,10 @@
 /**
  * Backpressure for the large requests of one connection. With HTTP/2, a call begins with a small
- * window, and gets the rest once the node has memory for its whole request. So a client can start a
- * thousand large writes at once, and they wait in the client. Pausing the whole connection would
- * deadlock, because clients interleave their requests. With HTTP/1.1, a connection has one request
- * at a time, and pauses.
+ * window, and gets the rest once the node has _reserved_ memory for its whole request.
+ * `upload_gate.ts` decides which requests need that. So a client can start a thousand large writes
+ * at once, and they wait in the client. Pausing the whole connection would deadlock, because
+ * clients interleave their requests. With HTTP/1.1, a connection has one request at a time, and
+ * pauses.
  *
  * Waiting for the window costs a round trip. So after a large request, the next calls of the
  * connection begin with a wide window, until a request has to wait for memory.

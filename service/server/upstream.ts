@@ -1,7 +1,7 @@
 /**
- * A connection of the proxy to another node. A response arrives in pieces, and only as fast as the
- * client reads it. So a large response waits on the node that produces it, whose budgets count it,
- * and takes little memory here.
+ * A connection of the proxy (`proxy.ts`) to another node. A response arrives in pieces, and only as
+ * fast as the client reads it. So a large response waits on the node that produces it, whose
+ * budgets count it, and takes little memory here.
  *
  * It uses `base/http2/`, because grpc-js delivers only whole messages.
  *
