@@ -9,11 +9,11 @@
  * deletes can't hide a large delete. The events above a rate are counted, and reported with their
  * source.
  *
- * For each kind, a user at one IP address gets 60 lines at once for each database and result, and
- * then one per second. All clients together get 300, and then five per second, and as many again
- * for failures. Changes of more than 100, 1,000, 10,000 and 100,000 keys each have these limits
- * anew. The report of the rest comes every ten seconds and when the node stops, and names up to 100
- * senders.
+ * A _source_ is a user at one IP address, with one database and one result. For each kind, a source
+ * gets 60 lines at once, and then one per second. All sources together get 300, and then five per
+ * second, and as many again for failures. Changes of more than 100, 1,000, 10,000 and 100,000 keys
+ * each have these limits anew. The events without a line are reported every ten seconds and when
+ * the node stops, for up to 100 sources of each kind.
  *
  * @module
  */

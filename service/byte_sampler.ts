@@ -1,10 +1,12 @@
 /**
- * Chooses samples among transfers of data, by their sizes. Samples of requests would miss a client
- * that reads most of a node's bytes with a few requests.
+ * Chooses samples for `dkv top` (`top.ts`) among the transfers of data, such as responses and
+ * written values, by their sizes. Samples of requests would miss a client that reads most of a
+ * node's bytes with a few requests.
  *
- * Every transfer from a threshold on is a sample. A smaller transfer is a sample with the
- * probability of its size divided by the threshold, and then represents as many bytes as the
- * threshold (threshold sampling). So the expected sum of the samples is the sum of all transfers.
+ * Every transfer that is at least as large as a threshold is a sample. A smaller transfer is a
+ * sample with the probability of its size divided by the threshold, and then represents as many
+ * bytes as the threshold (threshold sampling). So the expected sum of the samples is the sum of all
+ * transfers.
  *
  * @module
  */

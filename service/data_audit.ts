@@ -5,7 +5,9 @@
  * Only the node that proposes a write logs it. For every replica to log it, each command in the
  * Raft log would have to carry the address of its client.
  *
- * If a delete in batches goes on at another node, that node logs the rest.
+ * A client deletes a large range _in batches_, with one request for each batch. Such a delete gets
+ * one line, with the number of keys in the whole range. If the client sends its later batches to
+ * another node, that node logs the rest.
  *
  * @module
  */
@@ -141,6 +143,7 @@ export class DataAudit {
     { ended, user }: { ended: Result | Error; user: string | undefined },
   ): Pick<AuditEvent, "keys" | "revision"> | null {
     const range = targetOf(request);
+    // The first batch has 0 here, and each later batch the revision at which the delete began.
     const claimed = request.batch!.sinceRevision;
     if (ended instanceof Error) {
       const mayBegin = claimed === 0 && hasCode(ended, "OUTCOME_UNKNOWN");
@@ -182,7 +185,7 @@ function beginningOf(key: Key): Key {
   return [...key.slice(0, REMEMBERED_KEY_BYTES)].join("");
 }
 
-/** Every write passes here, so it collects nothing. */
+/** Every write passes here, so unlike `massDeletesIn`, this function builds no list. */
 function hasMassDelete(request: Request | Operation): boolean {
   return request.type === "transact"
     ? request.then.some(hasMassDelete) || request.else.some(hasMassDelete)
@@ -230,6 +233,7 @@ function massDeleteOf(request: Request | Operation): MassDelete | null {
       return { kind: "erase tenant", target: request.tenant };
     case "changeMessages": {
       const { action, allThrough, queue } = request;
+      // `allThrough` is 0 if the request changes a single message.
       const removes = action !== "retry" && action !== "runSchedule";
       return removes && allThrough !== 0
         ? { kind: "delete messages", target: queue }

@@ -1,6 +1,6 @@
 /**
  * Creates, changes and restores databases: plans where their replicas go, and writes that plan to
- * the catalogue.
+ * the catalogue. The handlers of the APIs reach it through `AdminService`.
  *
  * @module
  */
@@ -37,6 +37,7 @@ import { refuse } from "./membership.ts";
 import type { WaitingReader } from "../cluster/group/read_gate.ts";
 import type { GroupFacts } from "./split_counts.ts";
 
+/** The number of replicas of a database whose creator has chosen none. */
 const REPLICAS = 3;
 
 /** What {@linkcode DatabaseChanges} needs from the admin service, which explains each member. */

@@ -1,8 +1,8 @@
 /**
  * The id of a database, such as `shop/17`, tells it from earlier and later databases with the same
  * name. A client sends the id with every call. Without it, a retry or a transaction that began
- * before a database was deleted would go on in the restored database, which has other data, and
- * doesn't know which writes were applied.
+ * before a database was deleted would go on in a new or restored database with that name, which has
+ * other data, and doesn't know which writes were applied.
  *
  * The number is the database's generation, which only grows. For `default`, it is the log index of
  * the last restore that replaced data. For other databases, it is the number of the first group.
@@ -15,7 +15,9 @@ import { type Database, DEFAULT } from "../store/catalogue/catalogue.ts";
 import { replacedError } from "../store/restore/restore.ts";
 import type { StoreState } from "../store/rows.ts";
 
-/** The id of a database other than `default`. Ids of groups are never used again. */
+/**
+ * The id of a database other than `default`. The id of a group, such as `g17`, is never used again.
+ */
 export function idOfDatabase(
   { name, groups }: Pick<Database, "name" | "groups">,
 ): string {

@@ -1,5 +1,7 @@
 /**
- * Lists the databases of a cluster and their shards, as far as the caller may know them.
+ * Lists the databases of a cluster and their shards, as far as the caller may know them. The
+ * handlers of the APIs reach it through `AdminService`. Numbers of keys and bytes are shown only to
+ * a caller who may _count_ a database, which takes the permission to read all its keys.
  *
  * @module
  */
@@ -62,7 +64,7 @@ export interface DatabaseListOptions
   extends Pick<AdmissionOptions, "settings">, GroupFacts {
   /** The `quotaKeys` of a group's store, which the quota checks. The number may be a little old. */
   readonly quotaKeysOf: (group: string) => number;
-  /** The history of a group, if it is known. */
+  /** What is known about the past revisions that a group keeps, and about their holds. */
   readonly historyOf: (group: string) => GroupHistory | undefined;
   /** What a quota of bytes counts in this node's replica of `default`. */
   readonly defaultBytes: () => number;

@@ -6,19 +6,24 @@
  * set aside as damaged. That node passes the request on again. A request names the nodes that it
  * has passed, so it never travels in a loop.
  *
- * A replica whose link to the leader is broken counts as absent, too (`cluster/group/detours.ts`).
+ * A replica whose link to the leader is broken counts as absent, too. The node that serves in its
+ * place is a _detour_ (`cluster/group/detours.ts`).
  *
- * Open pipelines, streams of renewals and etcd's waits for locks then move to another node. Watches
- * and pending requests end, and their clients call again. Only etcd's watches that don't require a
- * leader stay, and may have to wait for the link.
+ * When a replica gets a detour, its open pipelines, streams of renewals and etcd's waits for locks
+ * move to that node. Watches and pending requests end, and their clients call again. Only etcd's
+ * watches that don't require a leader stay, and may have to wait for the link.
  *
- * While a group moves, both ends of the move pass new calls on to the replicas that stay. Such a
- * call carries the _epoch_, or version of the catalogue, in which the receiving replica was placed.
- * A node whose catalogue is older refuses the call, and the client retries.
+ * While a replica moves from one node to another, both nodes pass new calls on to the group's
+ * replicas that stay. Such a call carries the _epoch_, or version of the catalogue, in which the
+ * receiving replica was placed. A node whose catalogue is older refuses the call, and the client
+ * retries.
  *
  * If no node is left to pass a call to, the call waits until the replica has opened, or the node
  * has connected to another replica, for at most `requestTimeoutMs`. Only etcd's calls that require
  * a leader fail at once.
+ *
+ * The name of a shard, such as `events#2/4/2`, has the shard's number, how many shards the client
+ * knows, and the _base_: the number of shards at creation (`proto/formats/shard_layout.ts`).
  *
  * @module
  */

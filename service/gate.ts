@@ -1,6 +1,8 @@
 /**
- * Connects the read gate (`cluster/group/read_gate.ts`) to a group, and offers its wait as a
- * promise. The gate itself uses callbacks, so that the simulator can run it.
+ * Connects the read gate (`cluster/group/read_gate.ts`) to a group, for the services in this
+ * folder, and offers the gate's wait as a promise. At the gate, a read waits until the replica is
+ * current enough, and has its permission checked. The gate itself uses callbacks, so that the
+ * simulator can run it.
  *
  * @module
  */
@@ -22,7 +24,10 @@ import type { StoredDatabase } from "../proto/generated/entry.ts";
 import { TRUSTED } from "../store/users/caller.ts";
 import type { Footprint } from "../store/users/footprint.ts";
 
-/** Clients wait a second for the status of a node. */
+/**
+ * The timeout of `sharedCatchUp`. The status of a node may wait for that function, and clients wait
+ * only a second for the status.
+ */
 const SHARED_WAIT_MS = 800;
 
 /** What {@linkcode gateOf} needs from a replica. */
@@ -53,7 +58,8 @@ export function gateOf(
 }
 
 /**
- * Makes the gate's `isBehindSplit`. Every stale read calls it, so it works out the shard's
+ * Makes the gate's `isBehindSplit`, which is true if the catalogue lists a split of this shard that
+ * the replica hasn't applied yet. Every stale read calls that function, so it works out the shard's
  * range only when the catalogue has replaced the record of the database.
  */
 function splitCheckOf(
@@ -119,8 +125,9 @@ export function catchUp(
 }
 
 /**
- * Returns a function like {@linkcode catchUp} whose concurrent calls share one read. So clients
- * that haven't logged in may cause any number of calls. The function rejects with NO_LEADER.
+ * Returns a function like {@linkcode catchUp} whose concurrent calls share one read. So it does no
+ * harm if clients that haven't logged in cause any number of calls. The function rejects with
+ * NO_LEADER.
  */
 export function sharedCatchUp(gate: ReadGate): () => Promise<void> {
   let running: Promise<void> | null = null;

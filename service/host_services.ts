@@ -1,6 +1,7 @@
 /**
- * Creates the services of a node, and connects each to the parts of the host that it needs. The
- * services say what a request means, whichever API has brought it (`node/apis.ts`).
+ * Creates the services of a node, and connects each to the parts of `cluster/host.ts` that it
+ * needs. A _service_ carries out requests, whichever API has brought them. `node/apis.ts` calls
+ * this module, and gives the services to the handlers of the APIs.
  *
  * @module
  */

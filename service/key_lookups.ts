@@ -1,5 +1,6 @@
 /**
- * Looks up the keys that the checks of a write ask about, before these checks begin. The checks
+ * Before `write_queue.ts` proposes a write, it checks the quota, and the memory for the result.
+ * This module looks up the keys that these checks ask about, before the checks begin. The checks
  * can't pause, and ask about a key several times, while a lookup may have to read the disk.
  *
  * @module

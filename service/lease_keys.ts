@@ -17,12 +17,15 @@ import type { LeaseView } from "../store/reads/lease_view.ts";
 const KEYS_FIELD = 5;
 
 /**
- * Pages have their own writer. If they shared the buffers of `encode`, a small response that a slow
- * client hasn't read could keep a whole page in memory.
+ * Pages have their own writer. If they shared the buffers in which other responses are encoded, a
+ * small response that a slow client hasn't read could keep a whole page in memory.
  */
 const writer = new Writer();
 
-/** Measures the response, and returns its parts. `encodeInfo` encodes all fields but the keys. */
+/**
+ * Measures the response, whose size gRPC sends first, and returns its parts. `encodeInfo` encodes
+ * all fields but the keys.
+ */
 export function* leaseLayout(
   leases: LeaseView,
   { lease, encodeInfo }: {
@@ -36,6 +39,7 @@ export function* leaseLayout(
 }
 
 function encodedBytes({ length }: Key): number {
+  // The field's tag, the length, and the key.
   return 1 + varintBytes(length) + length;
 }
 

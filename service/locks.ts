@@ -1,6 +1,7 @@
 /**
- * The wait for a lock, in dkv's API and in etcd's. An election is a lock whose candidates have
- * values.
+ * The wait for a lock, in dkv's API and in etcd's. The handlers in `grpc/lock.ts` and `etcd/` call
+ * it. A _candidate_ is a client that holds a lock or waits for it. An election is a lock whose
+ * candidates have values.
  *
  * Each candidate has a key, which is attached to its lease, and the candidate with the oldest key
  * holds the lock. Each of the others waits for the key just before its own key, so a release wakes
@@ -74,6 +75,7 @@ interface EnterOptions {
   readonly ifFree?: boolean;
 }
 
+/** A condition that a key was created at this revision; with 0, that it doesn't exist. */
 export function createdAt(key: Key, revision: number): Compare {
   return { key, relation: "equal", createRevision: revision };
 }

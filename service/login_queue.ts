@@ -1,17 +1,17 @@
 /**
- * Checks the passwords of logins. It limits how fast passwords can be guessed, and does so by
- * waiting, so that a correct login never fails because of others.
+ * Checks the passwords of logins, for `authentication.ts`. It limits how fast passwords can be
+ * guessed, and does so by waiting, so that a correct login never fails because of others.
  *
  * ```text
  *   login ─▶ lane of name and address ─▶ lane of the address ─▶ lane of the name ─▶ hash
  *                    └─────────── the user has logged in from there before ───────────▲
  * ```
  *
- * A lane admits one login at a time; after some wrong passwords, only one per second. The shortcut
- * keeps attackers elsewhere from delaying a user.
+ * A _lane_ is a queue that admits one login at a time; after some wrong passwords, only one per
+ * second. The shortcut in the drawing keeps attackers at other addresses from delaying a user.
  *
- * Verdicts are remembered. So a thousand programs with the same password cost one hash, and count
- * as one guess if the password is wrong.
+ * The queue remembers the _verdict_ on each password: whether it was correct. So a thousand
+ * programs with the same password cost one hash, and count as one guess if the password is wrong.
  *
  * The price: with a copy of a node's memory, recent passwords can be guessed at the speed of
  * SHA-256.
@@ -39,6 +39,7 @@ export interface Login {
 }
 
 type Timers = Pick<Clock, "nowMs" | "after">;
+/** "wrongAgain" is a remembered wrong password, which doesn't count as another guess. */
 type Verdict = "correct" | "wrong" | "wrongAgain";
 
 /**

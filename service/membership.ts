@@ -1,5 +1,6 @@
 /**
- * Membership changes requested by clients of any node. The leader decides on them; this node
+ * Adds, moves, promotes and removes the nodes of the cluster, which are the members of `default`,
+ * for `admin_service.ts`. A client may ask any node. The leader decides on a change; this node
  * proposes a change repeatedly until it is in effect here or the deadline has passed.
  *
  * ```text
@@ -9,7 +10,8 @@
  *   remove   the other nodes disconnect, and the process of the node exits
  * ```
  *
- * Addresses are part of the replicated configuration, so they survive restarts and snapshots.
+ * An _invited_ node has been added by an administrator, but hasn't joined yet. Addresses are part
+ * of the replicated configuration, so they survive restarts and snapshots.
  *
  * @module
  */

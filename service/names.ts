@@ -1,6 +1,7 @@
 /**
  * The store keeps the names of users and roles as their UTF-8 bytes, like keys, which gives them
- * the same order as in etcd.
+ * the same order as in etcd. This module converts between a text and such a _name_: a string with
+ * one character for each byte.
  *
  * @module
  */

@@ -1,7 +1,8 @@
 /**
- * How large values can become through the writes that a node has in flight. A rename, an append or
- * the run of a schedule copies a value, which the store may not have yet. Going by the store alone,
- * a quota would count nothing for a thousand renames that are sent right behind one put.
+ * Tells the quota (`quota.ts`) how large values can become through the writes that a node has in
+ * flight. A rename, an append or the run of a schedule copies a value, which the store may not have
+ * yet. Going by the store alone, a quota would count nothing for a thousand renames that are sent
+ * right behind one put.
  *
  * @module
  */

@@ -2,12 +2,14 @@
  * Keeps a database within its quota. Each node checks what its own clients send, with the data that
  * it has applied and their writes in flight. So writes through several nodes at once can exceed the
  * quota. The limits of keys and bytes apply to each shard, and count all that the shard stores. The
- * shards on one node share the rate of requests. The node's memory is a
- * quota, too. The entries of secondary indexes count as keys.
+ * shards on one node share the rate of requests. A write that needs room is also refused while the
+ * node has no memory left, or while an administrator has raised an alarm. The entries of secondary
+ * indexes count as keys.
  *
- * Shards are on different nodes, and would need a protocol to share a limit. With fixed parts of
- * the quota, a split could make a database that has room refuse writes. The price: a split raises
- * the total, and a nearly full shard needs a compaction afterwards.
+ * Each shard has the whole limit, because shards are on different nodes, and would need a protocol
+ * to share one. If each had a fixed part of the quota instead, a split could make a database that
+ * has room refuse writes. The price: a split raises the total that the database may store, and a
+ * nearly full shard needs a compaction afterwards.
  *
  * @module
  */
@@ -98,7 +100,7 @@ export class QuotaCheck {
   readonly #requestBuckets: RequestBuckets;
   /** How many reads of clients this replica has counted since its start. */
   reads = 0;
-  /** The database's quota, by the catalogue of `#epoch`. 0 is unlimited. */
+  /** The database's quota, as of `#epoch`, which is a version of the catalogue. 0 is unlimited. */
   #limits: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
   #hasAlarm = false;
   #epoch = -1;
@@ -174,12 +176,18 @@ export class QuotaCheck {
     return this.#requests?.tryTake() ?? true;
   }
 
-  /** Counts the records that a scan has passed. Later requests are refused until they are paid. */
+  /**
+   * Counts the records that a scan has passed. They may take more tokens than the bucket has. Later
+   * requests are then refused until the bucket has refilled.
+   */
   countScanned(records: number): void {
     this.#requests?.take(Math.floor(records / LIMITS.scannedRecordsPerRequest));
   }
 
-  /** The prediction whose result {@linkcode checkWrite} needs; null if it needs none. */
+  /**
+   * The steps that predict what a write adds to secondary indexes (`store/indexes/growth.ts`).
+   * {@linkcode checkWrite} needs their result. Null if it needs no prediction.
+   */
   predictionOf(footprint: Footprint): Prediction | null {
     if (!this.#limitsRoomFor(footprint)) return null;
     return this.#options.store().usage.indexGrowth(footprint);
@@ -195,7 +203,8 @@ export class QuotaCheck {
   /**
    * Counts a write, and reserves room for it. Returns a function to call when the write has ended,
    * or null if nothing was reserved. A write that needs no room, such as a delete, is possible even
-   * in a full database. Listeners may go beyond the limits, see {@linkcode hasMargin}.
+   * in a full database. The listeners of queues may go beyond the limits by a _margin_: see
+   * {@linkcode hasMargin}.
    *
    * @throws {DkvError} QUOTA_EXCEEDED
    */

@@ -1,7 +1,8 @@
 /**
  * Runs the reads of one replica, for all client protocols. Every read passes the gate
- * (`cluster/group/read_gate.ts`), and gets its time and memory from the node's `ReadQueue`. The
- * methods differ only in the shape of the result:
+ * (`cluster/group/read_gate.ts`), where it waits until the replica is current, and gets its
+ * _views_: what it may see of the replica. It gets its time and memory from the node's `ReadQueue`.
+ * The methods differ only in the shape of the result:
  *
  * ```text
  *   get          one entry
@@ -525,8 +526,9 @@ export class ReadService {
   }
 
   /**
-   * Encodes the result of a transaction or a delete. It reads the `deferred` entries of the result
-   * from `views`, and closes the views afterwards.
+   * Encodes the result of a transaction or a delete. A result may only say where its entries are,
+   * instead of containing them. This method reads such `deferred` entries from `views`, and closes
+   * the views afterwards.
    */
   respondWith<Result extends ResultOf<"transact" | "delete">>(
     result: Result,

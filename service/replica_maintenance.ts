@@ -1,5 +1,6 @@
 /**
- * What an administrator does to one group: compact its history, and transfer its leadership.
+ * What an administrator does to one group: compact its history, and transfer its leadership. The
+ * handlers of the APIs reach it as `KeyValueService.maintenance`.
  *
  * @module
  */

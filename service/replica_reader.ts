@@ -1,6 +1,7 @@
 /**
- * Reads the sections of a backup from this node's replicas, in time slices that leave room for
- * clients.
+ * Reads the sections of a backup from this node's replicas, for `backup_service.ts`, in time slices
+ * that leave room for clients. A _full_ section has the whole state of a group. An _incremental_
+ * section has the changes after a _cursor_, which says where the previous section has ended.
  *
  * @module
  */
@@ -25,12 +26,16 @@ import { catchUp } from "./gate.ts";
 
 /** How long the replica keeps compacted rows for a backup whose client doesn't read on. */
 const STALLED_PIN_MS = 60_000;
-/** How long the replica keeps compacted rows for the next incremental backup of a client. */
+/**
+ * How long the replica keeps compacted rows for the next incremental backup of a _follower_, which
+ * here is a client that runs `dkv backup --follow`.
+ */
 const FOLLOWER_PIN_MS = 3000;
 /** A full section starts over if a compaction has removed its rows, but at most this often. */
 const RESTARTS_MAX = 3;
 /** Above this many writes per second on the node, a full backup slows down. */
 const BUSY_WRITES_PER_SECOND = 200;
+/** How often the rate of writes is measured at most. */
 const SAMPLE_MS = 50;
 const POLL_MS = 5;
 

@@ -1,7 +1,7 @@
 /**
- * Keeps one token bucket for each database whose quota limits the requests per second. All shards
- * of the database on this node share that bucket. If each shard had a part of the rate instead, a
- * split would halve the rate that a busy shard key gets.
+ * Keeps one token bucket for each database whose quota (`quota.ts`) limits the requests per second.
+ * All shards of the database on this node share that bucket. If each shard had a part of the rate
+ * instead, a split would halve the rate that a busy shard key gets.
  *
  * @module
  */

@@ -1,5 +1,6 @@
 /**
- * What etcd's `Maintenance` service needs to know about the room of the nodes.
+ * What etcd's `Maintenance` service needs to know about the free disk space and memory of the
+ * nodes. `host_services.ts` implements it.
  *
  * @module
  */

@@ -1,7 +1,11 @@
 /**
- * Waits until the counts of a database's shards fit together. The counts come from several nodes,
- * and differ in age. Directly after a split, a sum could otherwise have the keys of the new shard
- * twice, or not at all.
+ * Makes the list of databases (`database_list.ts`) wait until the counts of keys and messages in a
+ * database's shards fit together. The counts come from several nodes, and differ in age. Directly
+ * after a split, a sum could otherwise have the keys of the new shard twice, or not at all.
+ *
+ * Each count comes with the _width_ of the range of hashes that it covers. A shard is created with
+ * `INITIAL_WIDTH`, and a split divides that. So the counts fit together if their widths add up to
+ * the widths of the shards with which the database was created.
  *
  * @module
  */

@@ -1,15 +1,15 @@
 /**
- * Finds the busiest keys and clients and the slowest requests, from samples. The requests of all
- * APIs and databases of a node pass one {@linkcode RequestSampler}.
+ * Finds the busiest keys and clients and the slowest requests for `dkv top`, from samples. The
+ * requests of all APIs and databases of a node pass one {@linkcode RequestSampler}.
  *
- * Each second begins with a distance between samples that suits the number of requests in the
- * second before. After every 32 sampled keys, the distance doubles, and the sampler weights each
- * sample by the distance. So the numbers of a quiet node are exact, and a busy node takes about 70
- * samples per second. If each second began with sampling every request, that burst would delay the
- * requests of a busy node.
+ * The _distance_ is the mean number of requests from one sample to the next. Each second begins
+ * with a distance that suits the number of requests in the second before. After every 32 sampled
+ * keys, the distance doubles, and the sampler weights each sample by the distance. So the numbers
+ * of a quiet node are exact, and a busy node takes about 70 samples per second. If each second
+ * began with sampling every request, that burst would delay the requests of a busy node.
  *
- * A sketch of all keys would cost a hash for each request, whereas a skipped request costs a
- * decrement.
+ * A sketch that counts all keys approximately would cost a hash for each request, whereas a skipped
+ * request costs a decrement.
  *
  * The bytes that clients read and write have samples of their own, which `byte_sampler.ts` chooses
  * by size.
@@ -75,6 +75,7 @@ interface Use {
 interface Transfer extends Use, Pick<BusyClient, "user" | "address"> {
   /** The bytes that the sample represents. */
   readonly load: Load;
+  /** The size of the sampled transfer itself. */
   readonly ownBytes: number;
 }
 
@@ -86,6 +87,7 @@ interface Second {
   transfers: Transfer[];
 }
 
+/** The samples of this many seconds are kept. */
 const SECONDS = 20;
 /** Each node reports this many rows to the node that adds up the lists of all nodes. */
 const NODE_ROWS = 100;

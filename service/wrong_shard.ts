@@ -1,7 +1,7 @@
 /**
- * Completes the error WRONG_SHARD with where to send the call instead. The store of a shard only
- * knows that it doesn't own a key, or that it has been split. The names of the other shards come
- * from the catalogue.
+ * Completes the error WRONG_SHARD with where to send the call instead, for `Admission.redirect`.
+ * The store of a shard only knows that it doesn't own a key, or that it has been split. The names
+ * of the other shards come from the catalogue.
  *
  * @module
  */
