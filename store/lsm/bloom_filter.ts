@@ -1,10 +1,13 @@
 /**
- * Bloom filters, which tell that a segment of a run (`run.ts`) lacks a key without reading a leaf.
- * All bits of a key are in one cache line (Putze, Sanders and Singler, "Cache-, Hash- and
- * Space-Efficient Bloom Filters", 2007). About one absent key in 300 passes.
+ * Bloom filters, which tell that a segment lacks a key without reading one of its leaves. A
+ * _segment_ is a part of a sorted run of the key index, with about 64 leaves (`run.ts`). All bits
+ * of a key are in one cache line (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient
+ * Bloom Filters", 2007). About one absent key in 300 passes.
  *
- * A second filter has those prefixes of the keys by which the owner of a tree often reads ranges:
- * a _prefix Bloom filter_, as in RocksDB and Pebble. The bits are part of the file format.
+ * Each segment has a second filter, so that reads of ranges can skip it, too. That filter has the
+ * prefixes by which the key index often reads ranges (`firstValueEnd` in
+ * `../key_index/key_index.ts`). It is a _prefix Bloom filter_, as in RocksDB and Pebble. The bits
+ * are part of the file format.
  *
  * @module
  */
@@ -12,8 +15,8 @@
 import type { Key } from "../range.ts";
 
 /**
- * The length of a key's prefix; 0 if it has none. All keys that begin with a prefix must have that
- * prefix.
+ * The length of a key's prefix; 0 if it has none. For any other key that begins with that prefix,
+ * the result must be the same.
  */
 export type PrefixExtractor = (key: Key) => number;
 

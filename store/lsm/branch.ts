@@ -1,6 +1,7 @@
 /**
- * A branch of a run (`run.ts`): a sorted page with one key for each child, the child's _fence_. A
- * child has the keys from its fence to the next fence.
+ * Writes and reads a _branch_: an inner node of the B-tree of a run (`run.ts`). It is a sorted page
+ * (`sorted_page.ts`) with one key for each child, the child's _fence_. A child has the keys from
+ * its fence to the next fence.
  *
  * @module
  */

@@ -1,7 +1,8 @@
 /**
- * Writes and reads the numbers and keys inside pages. Unlike the classes of
- * `base/encoding/protobuf.ts`, these have no tags and no checks, and begin without a buffer: pages
- * come from this replica's own disk with a checksum, and a node may have thousands of writers.
+ * Writes and reads the numbers and keys inside the pages of the key index (`page_file.ts`). Unlike
+ * the classes of `base/encoding/protobuf.ts`, these have no tags and no checks, and begin without a
+ * buffer: pages come from this replica's own disk with a checksum, and a node may have thousands of
+ * writers.
  *
  * @module
  */

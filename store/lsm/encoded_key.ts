@@ -1,6 +1,7 @@
 /**
- * The bytes of a key that is being searched or written. A search compares its key dozens of times,
- * and bytes can be compared and hashed four at a time, which the characters of a string can't.
+ * The bytes of a key that is being searched or written in the key index. Elsewhere, a key is a
+ * string with one character for each byte. A search compares its key dozens of times, and bytes can
+ * be compared and hashed four at a time, which the characters of a string can't.
  *
  * @module
  */

@@ -1,13 +1,14 @@
 /**
  * A layer of a tree (`tree.ts`) has the changes of one period, sorted by key. It is either a
- * memtable or a run. This module defines the interface of both.
+ * _memtable_, in memory (`memtable.ts`), or a _run_, which is a B-tree on disk (`run.ts`). This
+ * module defines the interface of both.
  *
  * A layer has one _item_ for each key: the versions from the layer's period, and whether the key
  * existed before them. The version of a delete is a _tombstone_. Long lists of versions move into
  * pages of their own, the _overflow pages_.
  *
  * Each branch of a run has a _summary_ of its children: by how many keys they change the count,
- * their newest revision, and whether they change the present at all.
+ * their newest revision, and whether any of their keys exists now or existed before the layer.
  *
  * @module
  */
@@ -100,7 +101,10 @@ export interface Layer {
   count(span: KeySpan): number;
   /** The layer must not change during the iteration. */
   iterate(options: IteratorOptions): Iterator<Item, undefined> & Iterable<Item>;
-  /** Makes a binary search, in which `test` gets the layer's last key that passes, among others. */
+  /**
+   * Calls `test` with the keys of a binary search, which include the layer's last key that passes.
+   * It returns nothing: `test` itself keeps what it learns.
+   */
   bisect(test: KeyTest): void;
 }
 

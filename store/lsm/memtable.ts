@@ -1,7 +1,8 @@
 /**
- * A memtable: the layer (`layer.ts`) with the recent changes, in memory. A hash table finds the
- * item of a key. For ranges, the items are also in short sorted lists, the _buckets_, each with a
- * summary.
+ * A memtable: the layer (`layer.ts`) with the recent changes of the key index, in memory. It has
+ * one _item_ for each changed key, with the key's new versions. A hash table finds the item of a
+ * key. For ranges, the items are also in short sorted lists, the _buckets_, each with a summary, by
+ * which counts and iterators can pass a whole bucket.
  *
  * @module
  */

@@ -1,5 +1,7 @@
 /**
- * A merge turns several neighbouring runs into one run. A _flush_ does the same with a memtable.
+ * A merge turns several runs of neighbouring periods into one run (`layer.ts`), and drops the
+ * versions behind the _horizon_, which nobody can read any more. A _flush_ does the same with a
+ * memtable. `tree.ts` begins and advances the merges.
  *
  * ```text
  *   inputs    · · · · · · · │ k  m  p  t        reads take the keys from the boundary on from here,
@@ -7,9 +9,9 @@
  *                        boundary
  * ```
  *
- * It collects one segment in memory, over several steps. It then writes that segment, frees the
- * consumed pages, and moves the boundary, all in one step. So the disk never holds much twice, and
- * after a crash, the merge continues at its boundary.
+ * A merge collects one _segment_ of its output, about 64 leaves (`run.ts`), in memory over several
+ * steps. It then writes that segment, frees the consumed pages, and moves the boundary, all in one
+ * step. So the disk never holds much twice, and after a crash, the merge continues at its boundary.
  *
  * Assertions check the order, the heights and the counts of a segment while it is still in memory,
  * so a defect stops the node before the merge has freed its inputs. They check only what the merge
@@ -41,7 +43,10 @@ export interface MergeContext {
   readonly horizon: Horizon;
 }
 
-/** A step consumes the logical bytes of this many leaves, which takes about half a millisecond. */
+/**
+ * A step consumes the logical bytes (`version.ts`) of this many leaves, which takes about half a
+ * millisecond.
+ */
 const STEP_LEAVES = 12;
 /**
  * A segment ends early when the merge has consumed this many times its size. Otherwise, a merge
@@ -49,9 +54,9 @@ const STEP_LEAVES = 12;
  */
 const CONSUMED_SEGMENTS_MAX = 8;
 /**
- * Each segment rewrites the branches above it. If keys share a long prefix, the fences in these
- * branches are as long. So a segment consumes at least this many times the length of its fence, or
- * `bytesMax` if that is less.
+ * Each segment rewrites the branches above it. If keys share a long prefix, the fences
+ * (`branch.ts`) in these branches are as long. So a segment consumes at least this many times the
+ * length of its fence, or `bytesMax` if that is less.
  */
 const CONSUMED_FENCES = { factor: 8, bytesMax: 4 * MIB } as const;
 
@@ -70,7 +75,7 @@ export class Merge {
   readonly #context: MergeContext;
   /** The horizon when this object was created. */
   readonly #firstHorizon: Horizon;
-  /** The logical bytes that this object has dropped. A start forgets it. */
+  /** The logical bytes that this object has dropped. A restart of the node forgets them. */
   #droppedBytes = 0;
 
   constructor(inputs: readonly (Run | Memtable)[], context: MergeContext) {

@@ -1,6 +1,8 @@
 /**
- * Joins the items that several layers have for one key, and drops the versions that nobody can read
- * any more. Overflow pages that lose no version are taken over without being read.
+ * Joins the items that several layers have for one key, for a merge (`merge.ts`). An _item_ has the
+ * key's versions in one layer, the older ones in _overflow pages_ (`layer.ts`). The versions behind
+ * the _horizon_, which nobody can read any more, are dropped. Overflow pages that lose no version
+ * are taken over without being read.
  *
  * @module
  */
@@ -26,7 +28,10 @@ export class MergedItem implements NewItem {
   readonly #horizon: Horizon;
   /** Kept versions that will form the next overflow page. */
   readonly #pending: KeyVersion[] = [];
-  /** True once the version that was current at the horizon has come. All later ones are dropped. */
+  /**
+   * True once the version that was current at the horizon has come. Versions come with the newest
+   * first, so all that follow are older, and are dropped.
+   */
   #isComplete = false;
 
   /**

@@ -1,10 +1,11 @@
 /**
- * The pages of key indexes that a node keeps in memory, for all its replicas.
+ * The pages of key indexes that a node keeps in memory, for all its replicas. `memory.ts` decides
+ * how large the cache may be.
  *
  * A new page is on probation in a short queue. If the cache is full, the page stays only if it is
- * read again meanwhile, or if it is a branch or a filter. So a scan can't push out the pages that
- * every lookup needs. The main queue gives each page that was read a second chance. This follows
- * Yang et al., "FIFO Queues are All You Need for Cache Eviction", 2023.
+ * read again meanwhile, or if it is a branch or a Bloom filter of a B-tree (`run.ts`). So a scan
+ * can't push out the pages that every lookup needs. The main queue gives each page that was read a
+ * second chance. This follows Yang et al., "FIFO Queues are All You Need for Cache Eviction", 2023.
  *
  * @module
  */

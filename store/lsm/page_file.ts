@@ -1,6 +1,7 @@
 /**
- * The pages of one replica's key index, with their cache. A page never changes once it is written.
- * The _manifest_ says which pages form the index, and is saved with each commit.
+ * The pages of one replica's key index, with their cache. A _page_ is a block of bytes with an id,
+ * stored in the replica's SQLite file. It never changes once it is written. The _manifest_ says
+ * which pages form the index, and is saved with each commit of SQLite that changes the index.
  *
  * @module
  */
@@ -80,7 +81,8 @@ export class PageFile {
 
 /**
  * Changes of pages that take effect together. A merge collects them over several steps. If it wrote
- * them at once, a commit in between would store pages that its manifest doesn't know.
+ * each page as soon as it had made it, a commit in between would store pages that its manifest
+ * doesn't know.
  */
 export class PageBatch {
   readonly file: PageFile;

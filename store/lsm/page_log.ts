@@ -1,6 +1,9 @@
 /**
- * A queue of records on disk: they are appended at the end, and dropped from the front in whole
- * pages. Each memtable has such a log, and so have the rows that await their removal.
+ * A queue on disk, in pages of the key index (`page_file.ts`). Its _records_ are bytes that only
+ * its owner can parse. They are appended at the end, and dropped from the front in whole pages.
+ *
+ * Each tree logs its writes here, so that a restarted node can rebuild the memtables (`tree.ts`).
+ * Another such log lists the rows that await their removal (`../key_index/obsolete_rows.ts`).
  *
  * @module
  */

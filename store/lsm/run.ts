@@ -8,8 +8,9 @@
  *   leaves               a  c  f       k  p  t
  * ```
  *
- * A _segment_ has about 64 leaves, and two Bloom filters (`bloom_filter.ts`). So an insert, and its
- * check of a unique index, rarely read a leaf.
+ * The leaves have the _items_: the keys with their versions. A _segment_ is a branch of the lowest
+ * level, with about 64 leaves and two Bloom filters (`bloom_filter.ts`). It is unrelated to the
+ * segments of the journal. So an insert, and its check of a unique index, rarely read a leaf.
  *
  * @module
  */
@@ -46,7 +47,10 @@ export interface RunState {
   readonly weight: number;
 }
 
-/** A branch takes this many children however long their fences are, so that trees stay low. */
+/**
+ * A branch takes this many children however long their fences (`branch.ts`) are, so that trees stay
+ * low.
+ */
 const CHILDREN_MIN = 3;
 /** With more children, the fences of a branch take at most the size of this many leaves. */
 const FENCE_LEAVES_MAX = 4;
@@ -58,7 +62,10 @@ export class Run implements Layer {
   readonly root: Child;
   readonly logicalBytes: number;
   skippedBytes = 0;
-  /** The horizon at which the merge that wrote this run began; null after a start. */
+  /**
+   * The horizon (`version.ts`) at which the merge that wrote this run began; null after a restart
+   * of the node.
+   */
   mergedAt: Horizon | null = null;
   readonly #file: PageFile;
 
@@ -191,7 +198,8 @@ export class Run implements Layer {
   }
 
   /**
-   * Reads only the children that have an end of the span. A span ends nowhere at "" or `NO_END`.
+   * Reads only the children in which the span begins or ends, and counts the others by their
+   * summaries. The bounds "" and `NO_END` mean that the span covers that side of a node completely.
    */
   #count(node: Child, { start, end }: KeySpan): number {
     const isWhole = start === "" && end === NO_END;

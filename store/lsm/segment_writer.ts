@@ -1,5 +1,7 @@
 /**
- * Makes the pages of one segment of a run (`run.ts`): its leaves, its branch and its filters.
+ * Makes the pages of one _segment_ of a run (`run.ts`) for a merge (`merge.ts`): about 64 leaves,
+ * the branch above them, and two Bloom filters. The leaves have the _items_: the keys with their
+ * versions. The branch has a _fence_ for each leaf, which is a lower bound of the leaf's keys.
  *
  * @module
  */
@@ -54,7 +56,8 @@ export class SegmentWriter {
     const { key } = newest;
     const isFirst = this.#leaves.length + this.#builder.count === 0;
     assert(!isFirst || key >= this.#fence, "A segment begins before its fence");
-    // The merge's boundary may be most of a key that the merge has dropped, which must not stay.
+    // The first fence is where the merge stood, and may be most of a key that the merge has
+    // dropped. No trace of that key may stay in a page, so the fence becomes a prefix of this key.
     if (isFirst && !key.startsWith(this.#fence)) {
       this.#fence = separator(this.#fence, key);
     }

@@ -1,6 +1,8 @@
 /**
- * A page of a run: sorted keys, each with a value. A search works on the bytes, so a page needn't
- * be decoded when it comes from the disk.
+ * The format of the leaves and branches of a run (`run.ts`): sorted keys, each with a value. In a
+ * leaf, that value has the key's versions (`stored_item.ts`), and in a branch, it refers to a child
+ * (`branch.ts`). A search works on the bytes, so a page needn't be decoded when it comes from the
+ * disk.
  *
  * ```text
  *   width   count   offsets of keys   offsets of values   prefix   rests of keys   values

@@ -1,7 +1,8 @@
 /**
- * An item (`layer.ts`) in a leaf of a run. It begins with its flags and its newest version. An item
- * with a history goes on with its other versions, and then with the references to its overflow
- * pages.
+ * Encodes and reads an _item_, the versions of one key (`layer.ts`), in a leaf of a run (`run.ts`).
+ * An item begins with its flags and its newest version. An item with a history goes on with its
+ * other versions, and then with the references to its _overflow pages_, which have the older
+ * versions of a long history.
  *
  * @module
  */

@@ -1,26 +1,28 @@
 /**
  * A sorted map of keys to their versions, on disk: a log-structured merge tree (O'Neil, Cheng,
- * Gawlick and O'Neil, "The Log-Structured Merge-Tree", 1996) with tiers of runs. This module takes
- * the writes, and schedules the merges. `tree_reader.ts` does the reads.
+ * Gawlick and O'Neil, "The Log-Structured Merge-Tree", 1996) with tiers of runs. The key index
+ * (`../key_index/key_index.ts`) has two such trees. `layer.ts` explains memtables, runs and
+ * tombstones, and `version.ts` the horizon and logical bytes. This module takes the writes, and
+ * schedules the merges. `tree_reader.ts` does the reads.
  *
  * ```text
  *   write ─▶ memtable ──flush──▶ run, run, run, run ──merge──▶ larger run ─▶ …
  *               └─▶ its log, which a start replays
  * ```
  *
- * Each write puts every running merge in debt, and the writer must pay that debt before it goes on
- * (after Sears and Ramakrishnan, "bLSM", 2012). So each merge ends before its tier is full again,
- * and no write waits for a whole merge.
+ * Each write puts every running merge in _debt_: the merge must advance by some bytes before the
+ * writer may go on (after Sears and Ramakrishnan, "bLSM", 2012). So each merge ends before its tier
+ * is full again, and no write waits for a whole merge.
  *
- * Tombstones make merges due in three more ways: when half of the tree is obsolete, when reads
- * have spent about the time of a merge on skipping tombstones (as with the seeks of LevelDB 1.23),
- * and when the owner asks for a _purge_, so that no trace of deleted keys is left.
+ * Tombstones make merges due in three more ways: when half of the tree is obsolete, when reads have
+ * spent about the time of a merge on skipping tombstones (as with the seeks of LevelDB 1.23), and
+ * when the key index asks for a _purge_, so that no trace of deleted keys is left.
  *
  * A merge joins about four neighbouring runs of similar size, and drops the versions that a
  * compaction has made unreadable. While few keys change, merges also join runs of unequal size, so
  * that reads search fewer runs. Each written byte obliges each running merge to advance by three
- * bytes, and merges work ahead in the background. There, they fill SQLite's write-ahead log only up
- * to its limit, and wait while a reader holds up the checkpoints.
+ * bytes, and merges work ahead in the background. In the background, merges fill SQLite's
+ * write-ahead log only up to its limit, and wait while a reader holds up the checkpoints.
  *
  * A merge needs no room for a second copy. Only a memtable is stored twice during its flush, so
  * memtables get smaller as the disk fills. On a full disk, all layers are merged as soon as about a
@@ -43,7 +45,7 @@ import { Run, type RunState } from "./run.ts";
 import { type OpenLayer, TreeReader } from "./tree_reader.ts";
 import { logicalBytesOf, readVersion, writeVersion } from "./version.ts";
 
-/** A merge as the manifest describes it. A flush has no `runs`. */
+/** A merge as the manifest (`page_file.ts`) describes it. A flush has no `runs`. */
 interface MergeState {
   readonly runs: readonly RunState[];
   readonly output: RunState | null;
@@ -116,7 +118,8 @@ export class Tree implements TreeFigures {
   #isPurgeDue: boolean;
   /**
    * How many of the newest runs to merge with the frozen memtable once that is a run; Infinity for
-   * all. Without the memtable, the merge could lack the tombstones, and repeat forever.
+   * all. A merge without that memtable could lack the tombstones that have made it due, and would
+   * then be repeated forever.
    */
   #dueRuns = 0;
 

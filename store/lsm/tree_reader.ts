@@ -1,11 +1,12 @@
 /**
  * Reads the layers of a tree (`tree.ts`) as one sorted map of keys to their versions. The results
- * don't depend on how the versions are divided among the layers.
+ * don't depend on how the versions are divided among the layers. `layer.ts` explains layers, items,
+ * summaries and tombstones.
  *
  * - A read of a revision takes the first version that isn't newer, from the newest layer that has
  *   such a version. Diffs and reverts skip the branches whose newest revision is too old.
- * - A count adds up the summaries between two paths of each run. At a past revision, it also visits
- *   the items that have changed since.
+ * - A count descends to both ends of its span in each run, and adds up the summaries in between. At
+ *   a past revision, it also visits the items that have changed since.
  * - The summaries skip a key that was created and deleted within one layer. After some hundred
  *   other deleted keys, a visit finds the next existing key by a binary search over the counts.
  *
@@ -56,9 +57,9 @@ const READ_AHEAD_BYTES = { first: 1, max: 16 * KIB, factor: 16 } as const;
 
 /**
  * About how long it takes to find a span in one cached layer, and to skip one slot of a tombstone
- * (`../budgets/key_slots.ts`), whose key is copied out of its page. The prices of
- * `base/resources/work.ts` can't depend on the layers, so this work counts as time of the step
- * instead.
+ * (`../budgets/key_slots.ts`), whose key is copied out of its page. The layers differ between
+ * replicas, and units of work (`base/resources/work.ts`) must not. So this work counts as time of
+ * the step instead.
  */
 const ESTIMATED_MS = { search: 0.005, skipSlot: 0.0005 } as const;
 
@@ -89,8 +90,9 @@ export class TreeReader {
   }
 
   /**
-   * Like {@linkcode at}, but also trusts the filter of prefixes, as a visit of the key would. A
-   * check of all keys would spend most of its time on such visits.
+   * Like {@linkcode at}, but also trusts the filter of prefixes, as a visit of the key would. The
+   * check of all keys (`../key_index/key_sum.ts`) uses it, and would spend most of its time on real
+   * visits.
    */
   newestByBothFilters(key: Key): KeyVersion | null {
     for (const { layer, start } of this.layers) {

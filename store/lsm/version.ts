@@ -1,5 +1,7 @@
 /**
- * One version of a key in a tree (`tree.ts`), and its encoding in memtables, logs and runs.
+ * One version of a key in a tree (`tree.ts`), and its encoding in memtables, logs and runs. A
+ * version is a put, or a _tombstone_, which records a delete. It has no value, only the position of
+ * the row that has the value.
  *
  * @module
  */
@@ -9,7 +11,9 @@ import type { Key, KeyVersion } from "../range.ts";
 import type { ByteReader, ByteWriter } from "./buffers.ts";
 import { encoded, finalMix, mix } from "./encoded_key.ts";
 
-/** Says which versions nobody can read any more. */
+/**
+ * Says which versions nobody can read any more after a compaction, so that merges may drop them.
+ */
 export interface Horizon {
   /** The versions that were replaced at this revision or earlier. */
   readonly revision: number;
