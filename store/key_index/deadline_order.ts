@@ -1,6 +1,9 @@
 /**
- * Keys in the order of their deadlines, among the derived keys (`derived_keys.ts`). Keys with the
- * same deadline are in the order of their rows, which is the same on all replicas.
+ * Lists keys in the order of their deadlines, so that the store finds the keys that are due without
+ * a search of all keys. The list consists of _derived keys_, in the second tree of the key index
+ * (`derived_keys.ts`). The index has one such list for the keys with a TTL, and one for the timers
+ * of schedules. Keys with the same deadline are in the order of their rows, which is the same on
+ * all replicas.
  *
  * @module
  */
@@ -27,7 +30,10 @@ export interface DuePeriod {
   readonly untilMs: number;
 }
 
-/** The Unix time at which a key expires; Infinity if never. A schedule's timer is never deleted. */
+/**
+ * The Unix time at which a key expires; Infinity if never. The timer of a queue's schedule has a
+ * deadline, too, but doesn't expire.
+ */
 export function expiryOf(
   { key, lease }: Pick<KeyVersion, "key" | "lease">,
 ): number {

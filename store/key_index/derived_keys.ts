@@ -1,11 +1,13 @@
 /**
- * The second tree of the key index. It lists deadlines, the keys of leases, and renewals:
+ * The second tree of the key index (`key_index.ts`). Its keys are _derived_ from the keys of the
+ * store, to find those by something other than their name. It lists deadlines, the keys of leases,
+ * and renewals. A derived key begins with its kind, and has no value but the field `lease`:
  *
  * ```text
  *   kind       rest of the key             `lease`
  *   deadline   Unix time, position, key                      the order in which keys expire
  *   minute     minute of the deadline, key                   see `expiry_minutes.ts`
- *   timer      Unix time, position, key                      the same for the timers of schedules
+ *   timer      Unix time, position, key                      the order of the timers of schedules
  *   leased     lease, key                  the lease         the keys of each lease
  *   renewal    position                    the new deadline  see `../deadlines/renewals.ts`
  * ```

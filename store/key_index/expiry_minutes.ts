@@ -1,7 +1,8 @@
 /**
  * Finds the expired keys of a range, without passing the range's other keys or the expired keys of
  * other ranges. For that, the derived keys (`derived_keys.ts`) list each key with a TTL a second
- * time: by the minute of its deadline, and then by key. So a range is one span in each minute.
+ * time: by the minute of its deadline, and then by key. So in each minute, the keys of a range are
+ * neighbours.
  *
  * The order of deadlines (`deadline_order.ts`) can't do this job, because it would take one search
  * for each millisecond.
@@ -40,7 +41,7 @@ export interface ExpiryMinutesNeeds {
 /** A small part of a search. Its work is the same on all replicas. */
 export interface SearchStep {
   readonly work: number;
-  /** The current record of an expired key; null if this step has found none. */
+  /** The newest version of an expired key; null if this step has found none. */
   readonly record: KeyVersion | null;
 }
 

@@ -3,6 +3,9 @@
  * keys of queues, locks and secondary indexes, and without the foreign keys that a split has given
  * to another shard. A status would otherwise show them as data.
  *
+ * Only its hash tells whether a key is foreign. So after a split, a _search_ passes all keys in
+ * steps. Until it has ended, samples estimate the rest.
+ *
  * @module
  */
 
@@ -13,7 +16,8 @@ import { type Key, NO_END } from "../range.ts";
 import { KeySampler, type RankedKeys } from "./key_sampler.ts";
 
 /**
- * One step of the search for foreign keys looks at this many logical bytes, in a few milliseconds.
+ * One step of the search for foreign keys looks at this many logical bytes (`../lsm/version.ts`),
+ * in a few milliseconds.
  */
 const STEP_BYTES = 400_000;
 /** On a slow disk, a step may end at this size, and after one sample. */

@@ -1,6 +1,7 @@
 /**
- * Chooses keys for estimates. The keys of a tenant are neighbours, so the first keys of a shard say
- * nothing about its other keys.
+ * Chooses sample keys that are spread evenly over a range, for the estimates of `key_census.ts` and
+ * `../splits/shard_key_sizes.ts`. The first keys of a shard would be no fair sample, because the
+ * keys of a tenant are neighbours.
  *
  * @module
  */
@@ -9,12 +10,13 @@ import type { Key } from "../range.ts";
 import type { Range } from "../../proto/generated/kvstore.ts";
 
 /**
- * The store must not use random numbers. However many multiples of this ratio there are, their
- * fractional parts are spread evenly between 0 and 1.
+ * Takes the place of random numbers, which the store must not use. However many multiples of this
+ * ratio there are, their fractional parts are spread evenly between 0 and 1.
  */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
 export interface RankedKeys {
+  /** The existing key that has `rank` keys of the range before it. */
   keyAt(range: Range, rank: number): Key;
 }
 

@@ -3,7 +3,8 @@
  * can't: a merge with a defect writes a wrong page with a correct checksum.
  *
  * The writes keep a sum of the hashes of all existing keys, which no merge touches. A check reads
- * all keys, and must arrive at that sum. Writes go on between its steps:
+ * all keys, and must arrive at that sum. The verification of a replica runs it (`KeyIndex.check`).
+ * Writes go on between its steps:
  *
  * ```text
  *   a  c  f  g │ k  m  p  t        a write before `end` also changes `unread`;
@@ -42,7 +43,10 @@ interface Check {
   unread: number;
 }
 
-/** What a sum has of a key whose delete doesn't know the version that it deletes. */
+/**
+ * A version with nothing but its key. Derived keys and the entries of secondary indexes count for a
+ * sum in this form, because their deletes don't know the version that they must subtract.
+ */
 export function onlyKey(key: Key): KeyVersion {
   return bareVersion(key, { exists: true, revision: 0 });
 }

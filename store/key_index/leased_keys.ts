@@ -1,5 +1,7 @@
 /**
- * The keys that are attached to each lease, among the derived keys (`derived_keys.ts`).
+ * Lists the keys that are attached to each lease, so that the store finds them without a search of
+ * all keys. The list consists of _derived keys_, in the second tree of the key index
+ * (`derived_keys.ts`): each has the id of a lease, and then one of its keys.
  *
  * @module
  */

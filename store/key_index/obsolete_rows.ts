@@ -1,10 +1,13 @@
 /**
  * The rows that a compaction will remove: replaced puts, and deletes. Each write appends to this
- * queue on disk, so that a compaction needn't search the keys.
+ * queue on disk, so that a compaction needn't search the keys. A _removal_ is the deletion of these
+ * rows from the file, which follows a compaction.
  *
- * A record has the position of a row, and the lowest compact revision that removes it. That
- * revision is never more than one below the revision of an earlier record. The deleted entry of a
- * secondary index has no row, and so the position 0, followed by the length of its key.
+ * Each record of the queue has the position of a row, and the lowest compact revision that removes
+ * it. The records are nearly sorted: a delete is due one revision later than the puts that its
+ * revision replaces, so a record's revision is at most one below that of an earlier record. The
+ * deleted entry of a secondary index has no row, and so the position 0, followed by the length of
+ * its key.
  *
  * @module
  */
@@ -20,7 +23,7 @@ const WINDOW_PART = 1 / 16;
 /** A step reads pages of the size of this many leaves. */
 const STEP_LEAVES = 16;
 
-/** The queue as the manifest describes it. */
+/** The queue as the manifest (`../lsm/page_file.ts`) describes it. */
 export interface ObsoleteRowsState extends LogState {
   /** The revision of the last removal that has ended. The first pages may still have its rows. */
   readonly removedRevision: number;

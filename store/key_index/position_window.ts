@@ -1,7 +1,8 @@
 /**
- * Takes row positions in any order, and returns the lowest of them in ascending order, in which a
- * compaction removes rows. It keeps them as bits, in a bounded number of blocks. If the positions
- * need more blocks, it forgets the highest, and the caller must offer those again later.
+ * Sorts row positions in bounded memory for `obsolete_rows.ts`, because a compaction removes rows
+ * in ascending order. A window takes positions in any order, and returns the lowest of them. It
+ * keeps them as bits, in a bounded number of blocks. If the positions need more blocks, it forgets
+ * the highest, and the caller must offer those again later.
  *
  * @module
  */

@@ -1,7 +1,8 @@
 /**
- * The deadlines that renewals (`../deadlines/renewals.ts`) have given to versions, by the positions
- * of these versions, among the derived keys (`derived_keys.ts`). Deadlines are encoded as the ids
- * of leases (`proto/formats/deadline.ts`).
+ * Keeps the deadlines that renewals (`../deadlines/renewals.ts`) have given to versions. A stored
+ * version never changes, so the key index looks up its current deadline here, by the version's
+ * position. Each renewed version has a _derived key_, in the second tree of the key index
+ * (`derived_keys.ts`). Deadlines are encoded as the ids of leases (`proto/formats/deadline.ts`).
  *
  * @module
  */
