@@ -3,9 +3,9 @@
  * "meta": everything about its versions but their values. Files, backups and restores all use this
  * encoding.
  *
- * It begins with the position of the last version. For each version follow its position, revision,
- * version number, create revision, length of the value, lease and key. Positions count from the
- * position of the block, so a restore can put a block anywhere without changing its bytes.
+ * The meta begins with the position of the last version. For each version follow its position,
+ * revision, version number, create revision, length of the value, lease and key. Positions count
+ * from the position of the block, so a restore can put a block anywhere without changing its bytes.
  *
  * @module
  */

@@ -6,8 +6,9 @@
  * The summary has a bounded size: it joins neighboring keys with a long common prefix into one
  * span. So it may report a delete for a range that had none, but it never misses a delete.
  *
- * etcd's clients need this. etcd doesn't compact by default, so they resume from their last event,
- * however old, and some never watch again after an error.
+ * etcd's clients need such watches (`../watches/event_history.ts`). etcd doesn't compact by
+ * default, so they resume from their last event, however old, and some never watch again after an
+ * error.
  *
  * @module
  */
@@ -35,7 +36,10 @@ const SPANS_MAX = 256;
  */
 const KEY_BYTES_MAX = 96;
 
-/** The span of a single delete. No watch needs the keys of queues, which have the ids of jobs. */
+/**
+ * The span of a single delete. All keys of queues share one span: no watch needs them, and the
+ * summary would otherwise keep the ids of jobs.
+ */
 export function spanOf(key: Key, revision: number): DeletedSpan {
   if (key.startsWith(QUEUE_KEYS)) return spanBelow(QUEUE_KEYS, revision);
   const first = key.slice(0, KEY_BYTES_MAX);
@@ -49,7 +53,7 @@ function spanBelow(prefix: Key, revision: number): DeletedSpan {
 
 /**
  * Adds one span for all deletes below a prefix up to a revision. The summary then names none of
- * these keys, not even once their rows are removed.
+ * these keys, not even once their rows are removed. Erasing a tenant needs that.
  */
 export function withoutNames(
   summary: readonly DeletedSpan[],
