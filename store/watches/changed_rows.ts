@@ -1,10 +1,13 @@
 /**
- * Finds the rows with the changes of a range, for a watcher that is behind. There are two ways:
- * scan all rows, or ask the key index for the positions of each changed key. A scan is faster if
- * most changes are in the range, which isn't known in advance. So the search scans while that is
- * true. It then lists the changed keys, scans on until the rows of other keys have cost as much as
- * the index would, and then uses the index. If very many keys have changed, or if the disk is slow,
- * it only scans, because it couldn't ask for all keys in one step.
+ * Finds the rows with the changes of a range, for a watcher that is behind (`event_history.ts`).
+ * There are two ways: _scan_ all rows in their order, or ask the key index for the positions of
+ * each changed key. A scan is faster if most changes are in the range, which isn't known in
+ * advance.
+ *
+ * So the search scans as long as most rows are in the range. It then lists the changed keys, and
+ * scans on until the rows of other keys have cost as much as the index would. Only then does it use
+ * the index. If very many keys have changed, or if the disk is slow, it only scans, because it
+ * couldn't ask for all keys in one step.
  *
  * @module
  */
@@ -20,7 +23,10 @@ import type { Rows, VersionMeta } from "../rows.ts";
 
 /** How many rows a scan reads at a time. Most pages are short, so more would be wasted. */
 const SCAN_ROWS = { first: 16, max: 256 } as const;
-/** The search uses the index only for changed keys of this weight: about 2,000 short keys. */
+/**
+ * The search uses the index only if the changed keys have at most this many logical bytes
+ * (`../lsm/version.ts`): about 2,000 short keys.
+ */
 const KEYS_WEIGHT_MAX = 100_000;
 /** The search asks the index for this many changed keys even if the step's time is up. */
 const KEYS_MIN = 8;

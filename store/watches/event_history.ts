@@ -1,9 +1,9 @@
 /**
  * Reads past changes from the rows, in pages and in the order in which they were made. A watcher
- * that starts in the past or has fallen behind gets its events from here.
+ * (`watch.ts`) that starts in the past or has fallen behind gets its events from here.
  *
- * If few keys of the range have changed, their positions come from the key index. Otherwise, the
- * rows are scanned.
+ * If few keys of the range have changed, their positions come from the key index. Otherwise, all
+ * rows are read in their order. `changed_rows.ts` chooses between the two.
  *
  * @module
  */

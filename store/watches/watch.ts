@@ -1,7 +1,8 @@
 /**
- * Delivers changes of keys to watchers. A "live" watcher gets each change when it is applied. A
- * "late" watcher is behind, and reads pages of past changes from the history until it has caught
- * up.
+ * Delivers the changes of one replica's keys to watchers. `cluster/group/applier.ts` publishes the
+ * changes, and the _consumer_ of a watch, usually the handler of a client's call, takes them. A
+ * "live" watcher gets each change when it is applied. A "late" watcher is behind, and reads pages
+ * of past changes from the history until it has caught up.
  *
  * ```text
  *              add, from now on or later
@@ -194,6 +195,7 @@ interface Watcher {
    * for the node's own watchers, and in a database without shards.
    */
   readonly knownShards: number | null;
+  /** Which keys the watcher sees, and the last revision that it gets before a split ends it. */
   scope: WatchScope;
   /**
    * All changes before this revision have been delivered. For a live watcher,
@@ -272,7 +274,10 @@ export class Watchers {
   #reportedDeletes: StoreState["removedDeletes"];
   /** The revision with which `checkpoint` was last called on all live watchers. */
   #checkpointed = 0;
-  /** The store's `shardsMin` when the watchers got their scopes. Each split raises it. */
+  /**
+   * The store's `shardsMin` when the watchers got their scopes: how many shards a client must know
+   * to have missed no split of this shard. Each split raises it.
+   */
   #shardsMin: number | undefined;
 
   constructor(store: WatchedStore, limits: WatchLimits, budget: Budget) {
