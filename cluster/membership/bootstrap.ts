@@ -3,6 +3,10 @@
  * {@linkcode decideStart} can decide from their answers. For as long as the node runs, it also
  * answers the same question for other nodes that start.
  *
+ * Each question and each answer has the sender's _hello_, with which a node introduces itself
+ * (`hello.ts`). The member id in a hello is empty if the sender has no data. The _founders_ are the
+ * initial members of the cluster. A _dialer_ is a node that has opened a connection to this node.
+ *
  * @module
  */
 
@@ -122,8 +126,9 @@ export class Bootstrap {
   /** The dialers whose answer is outstanding. */
   readonly #uncheckedDialers = new Set<string>();
   /**
-   * As in `StartingNode`. A node that starts during a round of questions has no answer in that
-   * round, and may be the only one to know that this node's directory is an older copy.
+   * The highest position of this node's journal that another node has reported while it confirmed
+   * its hello. A node that starts during a round of questions has no answer in that round, and may
+   * be the only one to know that this node's directory is an older copy.
    */
   #confirmedPosition = 0;
   #startMs = 0;

@@ -1,8 +1,10 @@
 /**
- * The cluster version as this node knows it; `base/version.ts` lists the versions.
+ * The cluster version as this node knows it. That number says which formats and features all nodes
+ * may use, and rises when an upgrade is finalized. `base/version.ts` lists the versions.
  *
- * The version spreads like Raft's term: every frame to another node carries it, and a node saves a
- * higher version before it handles the messages in that frame. This has two effects:
+ * The version spreads like Raft's term: every frame (a batch of messages) to another node carries
+ * it, and a node saves a higher version before it handles the messages in that frame. This has two
+ * effects:
  *
  * - A data directory has the new version before it holds anything that the previous release can't
  *   read. So the previous release refuses the directory, instead of misreading it.
@@ -22,7 +24,10 @@ import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";
 import type { Hello } from "../../proto/generated/peer.ts";
 import { clusterVersionsOf } from "../peer/frame.ts";
 
-/** The hello of each other node, by node id; null for a member that is down. */
+/**
+ * The message with which each other node has introduced itself (`hello.ts`), by node id; null for a
+ * member that is down.
+ */
 type Hellos = ReadonlyMap<string, Hello | null>;
 
 export interface ClusterVersionOptions {

@@ -1,6 +1,8 @@
 /**
- * For how long each member has been down, as this node sees it. Every node counts, and not only the
- * leader of `default`. Otherwise, each election would begin the wait for a repair anew.
+ * For how long each member has been down, as this node sees it. The balancer (`../balancing.ts`)
+ * replaces the replicas of a member that has been down for long. Every node measures this time,
+ * although only the leader of `default` runs the balancer. Otherwise, the time would begin anew
+ * with each election.
  *
  * A node counts only the time that it has witnessed while it had a leader. So a node that has just
  * started, or was cut off from all other nodes, never takes a running member for long dead. The log

@@ -1,6 +1,6 @@
 /**
- * The message with which a node introduces itself to another node, when it asks how to start and
- * whenever it connects.
+ * The _hello_: the message with which a node introduces itself to another node, when it asks how to
+ * start and whenever it connects. `Hello` in `proto/peer.proto` describes the fields.
  *
  * @module
  */

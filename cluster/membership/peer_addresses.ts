@@ -1,7 +1,9 @@
 /**
  * The other nodes: their addresses, and whether they may connect to this node and join the cluster.
  *
- * Addresses come from these sources, in this order:
+ * In this module, a _configuration_ is the list of the members of `default` in the Raft log, and
+ * not the configuration file. A _hello_ is the message with which a node introduces itself
+ * (`hello.ts`). Addresses come from these sources, in this order:
  *
  * ```text
  *   the replicated configuration    members that were added or moved while the cluster was running
@@ -10,8 +12,13 @@
  *   the configuration file          nodes that are not members, and were not removed: they may join
  * ```
  *
- * The first source doesn't count for an address that is stale (`stale_addresses.ts`). Such an
- * address counts again once its node connects and names it, or an operator gives it again.
+ * The first source doesn't count for an address that is _stale_: it was stored before this data
+ * directory was moved or copied (`stale_addresses.ts`). Such an address counts again once its node
+ * connects and names it, or an operator gives it again.
+ *
+ * `isRejoined` is true for every member that has joined after the cluster was bootstrapped. An
+ * _invitation_ is an entry of the configuration that stands for a node which an operator has added,
+ * but which hasn't joined yet.
  *
  * @module
  */
@@ -466,8 +473,9 @@ export class PeerAddresses {
    * join in place of its former member, in place of an invitation, or because the configuration
    * file lists it.
    *
-   * The file doesn't count for a node that is marked as draining. A removed node keeps that mark,
-   * so it can't return unless an operator invites it.
+   * The file doesn't count for a node that is marked as draining, which means that all replicas
+   * must leave it. A removed node keeps that mark, so it can't return unless an operator invites
+   * it.
    */
   joinConnected(): void {
     const { main, isConnected } = this.#options;

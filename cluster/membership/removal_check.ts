@@ -105,7 +105,8 @@ export class RemovalCheck {
     const address = addressOf(nodeId);
     if (address === undefined) return;
     ask({ nodeId, address }, {
-      // With a node id in the hello, the voter would take this node for a node that is starting.
+      // The hello introduces this node. With a node id in it, the voter would take this node for a
+      // node that is starting.
       hello: { ...hello(), nodeId: "" },
       timeoutMs: ANSWER_MS,
       respond: (response) => {

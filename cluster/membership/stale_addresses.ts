@@ -82,9 +82,9 @@ export class StaleAddresses {
 
   /**
    * Call at each start, with the addresses that the cluster has stored. They become stale if the
-   * node has another address than at its last start, unless the cluster expects the node here. In
-   * that case of a move, the result is the previous address, and otherwise null. Nothing is written
-   * until {@linkcode saveStart}.
+   * node has another address than at its last start, unless the cluster expects the node here.
+   * Returns the previous address if the stored addresses have become stale, and otherwise null.
+   * Nothing is written until {@linkcode saveStart}.
    */
   startAt(own: NodeAddress, stored: readonly NodeAddress[]): string | null {
     const previous = this.#address;
