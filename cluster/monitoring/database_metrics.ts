@@ -74,7 +74,9 @@ interface HostedDatabase extends Pick<Database, "name" | "quota"> {
 }
 
 /**
- * `limits` has the limits of the node's server, which share their metrics with all other limits.
+ * Adds the metrics of the databases to `text`. `limits` has the limits of the node's server. They
+ * are written here because all limits appear in the same two metrics, `dkv_limit` and
+ * `dkv_limit_used`.
  */
 export function writeDatabaseMetrics(
   text: MetricsText,

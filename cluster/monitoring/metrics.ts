@@ -54,6 +54,7 @@ export interface DiskFigures extends DiskSpace {
 export interface NodeFigures extends DatabaseFigures {
   readonly isReady: boolean;
   isConnected(nodeId: string): boolean;
+  /** The keys and queues of each group that this node leads. */
   readonly ledKeys: readonly LedKeys[];
   /** For each replica, how far each kind of its background work is behind. */
   readonly lagsMs: readonly Readonly<Record<string, number>>[];
@@ -381,8 +382,9 @@ function writeGroups(text: MetricsText, node: NodeFigures): void {
 }
 
 /**
- * The label isn't called `zone`, because many setups give each target a label with that name.
- * Prometheus would then rename dkv's label, and the alerts would name the wrong zone.
+ * The label with the zone is `zone_name`. It isn't called `zone`, because many setups give each
+ * target a label with that name. Prometheus would then rename dkv's label, and the alerts would
+ * name the wrong zone.
  */
 function writeZones(
   text: MetricsText,

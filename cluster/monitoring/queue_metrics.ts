@@ -1,9 +1,10 @@
 /**
- * The depth, age, listeners and totals of the queues in the groups that a node leads.
+ * The Prometheus metrics for the depth, age, listeners and totals of the queues in the groups that
+ * a node leads.
  *
- * The queues without series of their own appear as the queue `(others)`. It has the sum of their
- * messages, their longest wait, the fewest listeners among the queues that have waited longest, and
- * no counters.
+ * Only a limited number of queues get time series of their own. The remaining queues of each group
+ * appear together as the queue `(others)`. It has the sum of their messages, their longest wait,
+ * the fewest listeners among the queues that have waited longest, and no counters.
  *
  * @module
  */
@@ -32,7 +33,10 @@ import type { LedKeys } from "../replicas/replica_summary.ts";
 const QUEUES_MAX = 200;
 /** Beyond that limit, each database still gets this many, so that no other database silences it. */
 const DATABASE_QUEUES_MIN = 10;
-/** Declarations have their own limit, so that no tenant can crowd them out. Each shard counts. */
+/**
+ * Declarations have their own limit, so that no tenant can crowd them out. A declaration counts
+ * once for each shard that has it.
+ */
 const DECLARATIONS_MAX = 1000;
 /** The label `queue` of the series for all queues of a group that are beyond these limits. */
 const OTHERS = "(others)";

@@ -26,6 +26,10 @@ const UNDECIDED =
 
 /** How the data of a replica compares with the data of the other replicas of its group. */
 export interface DataComparison {
+  /**
+   * "minority" if a majority agrees on other data; "undecided" if the replicas differ, and no
+   * majority agrees.
+   */
   readonly verdict: StateVerdict;
   /** True if the replica must not serve clients. */
   readonly isDiverged: boolean;

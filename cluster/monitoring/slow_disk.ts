@@ -13,8 +13,8 @@
  * followers have synced the same entries and keep up (`cluster/group/leadership.ts`). That step can
  * be quick, because another disk has proved to be better. Disconnecting comes late, because all
  * disks stall together on shared storage, and requests must outlast such a stall: etcd's clients
- * don't repeat a write. A large sync gets more time, and so does a sync after a slow sync. The node
- * connects again when the sync has ended.
+ * don't repeat a write. A large sync gets more time before it counts as a stall, and so does a sync
+ * after a slow sync. The node connects again when the sync has ended.
  *
  * The price: etcd's clients wait on a node whose disk hangs for ever, although other nodes could
  * serve them. dkv's client tries another node after 1.5 s. If all disks stall for longer than

@@ -1,5 +1,6 @@
 /**
- * The status of a node, as `Cluster.Status` returns it.
+ * The status of a node, as the gRPC method `Cluster.Status` returns it. `cluster/host.ts` collects
+ * the facts, and `StatusResponse` in `proto/kvstore.proto` describes the fields.
  *
  * @module
  */
@@ -41,16 +42,17 @@ export interface StatusFacts {
   /** Each warning is empty if all is well. */
   readonly clockWarning: string;
   readonly diskWarning: string;
+  /** The snapshots that this node is sending. */
   readonly copies: readonly Copy[];
   readonly verification: VerificationState;
   /** True if no database is waiting for a replica that would make the stop of a node safer. */
   readonly isReplicated: boolean;
-  /** Null if there are no other databases than `default`. */
+  /** The group that can lose the fewest nodes; null if `default` is the only database. */
   readonly weakest: WeakestGroup | null;
   /** The zone of each member whose zone is known. */
   readonly zones: ReadonlyMap<string, string>;
   readonly zoneLosses: readonly ZoneLoss[];
-  /** Why a member's replica of `default` doesn't count; null if it counts. */
+  /** Why no majority can rely on a member's replica of `default`; null if a majority can. */
   readonly shortfallOf: (member: string) => Shortfall | null;
   readonly isConnected: (nodeId: string) => boolean;
   /** The address of a member; undefined if this node knows none that it may report. */
