@@ -1,6 +1,7 @@
 /**
  * Encodes the data that nodes exchange, as defined in `proto/peer.proto`, and checks what they
- * receive.
+ * receive. A _frame_ is one gRPC message on the stream between two nodes (`peers.ts`): the _hello_
+ * with which the sender introduces itself, a batch of the groups' messages, a ping, or a goodbye.
  *
  * Encoders use assertions, because an invalid value is a bug in this node. Decoders throw
  * `MALFORMED`, because invalid bytes are a bug in the other node. Large decoded values are views

@@ -1,6 +1,8 @@
 /**
  * The handshake between two nodes: both ends of a connection introduce themselves with a `Hello`,
- * and each checks the other's.
+ * and each checks the other's. A node refuses another node that runs an incompatible release,
+ * belongs to another cluster, or isn't the node that it expects. `inbound.ts` and `outbound.ts`
+ * exchange the hellos.
  *
  * @module
  */
@@ -29,7 +31,7 @@ export interface Expectation {
   readonly nodes: readonly NodeId[];
   /**
    * The last check of the other node's hello: returns a reason to refuse the node, or null. In that
-   * hello, `incarnation` is already replaced with its digest.
+   * hello, `incarnation` is already replaced with its digest: see {@linkcode withDigest}.
    */
   readonly admit: (hello: Hello) => string | null;
 }
@@ -39,8 +41,8 @@ const QUOTED_CHARACTERS_MAX = 64;
 
 /**
  * Returns a hello in which the incarnation, the secret id of a data directory, is replaced with its
- * digest. This node responds with the digest, because anyone can call it, and could use the id to
- * pose as this node. It also converts the hellos that it receives, because it remembers only
+ * SHA-256 digest. This node responds with the digest, because anyone can call it, and could use the
+ * id to pose as this node. It also converts the hellos that it receives, because it remembers only
  * digests.
  */
 export function withDigest(hello: Hello): Hello {

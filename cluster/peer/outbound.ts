@@ -12,6 +12,11 @@
  * On Deno 2.9.3, a write of grpc-js completes even if the other side doesn't read. So the receiver
  * acknowledges bytes, and this class limits the bytes in flight.
  *
+ * This node _dials_ by opening a gRPC call and sending its _hello_, with which it introduces
+ * itself. The other node's _welcome_ is the hello in return (`handshake.ts`). A _frame_ is one gRPC
+ * message of the call. A _pulse_ is a small call on another connection, which says that a node is
+ * running although its messages are late (`base/pulse.ts`).
+ *
  * @module
  */
 
@@ -268,7 +273,8 @@ export class Outbound {
     const { isOpen, leaving } = stream;
     const { peerSilenceMsMax, peerHandshakeMsMax, peerPingMs } =
       this.#options.limits;
-    // A new connection would send the same large messages again, to a node that is slow already.
+    // A node that sends or answers pulses is only slow, and gets twice the time. A new connection
+    // would send the same large messages again, to a node that is slow already.
     const isSlow = this.pulses.wasHeardWithin(2 * peerPingMs);
     const silenceMsMax = (isSlow ? 2 : 1) * peerSilenceMsMax;
     // If this process was paused, responses may be waiting in the socket.

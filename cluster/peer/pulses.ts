@@ -1,5 +1,8 @@
 /**
- * The main thread's side of the pulses between this node and one other node (see `base/pulse.ts`).
+ * The main thread's side of the pulses between this node and one other node. A _pulse_ is a small
+ * call that says "I'm running, but my messages to you are late", so that a busy node isn't taken
+ * for a frozen node. A second thread, the _watchdog_, sends the pulses, because the main thread may
+ * be stalled (`base/pulse.ts`). Each `Outbound` (`outbound.ts`) has one object of this class.
  *
  * @module
  */
@@ -31,6 +34,8 @@ export class Pulses {
     this.#state = new PulseState();
     this.#tls = tls && { ca: tls.ca, cert: tls.cert, key: tls.key };
     const { nodeId, incarnation } = hello();
+    // Without TLS, the incarnation proves to the other node who sends the pulse. With TLS, the
+    // certificate does.
     const request = { nodeId, incarnation: tls === null ? incarnation : "" };
     addPulseTarget({
       address,

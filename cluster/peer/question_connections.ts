@@ -1,7 +1,8 @@
 /**
- * The connections for the questions to other nodes. A question has a short timeout, so that a dead
- * node doesn't delay a start. The look-up of a name may take longer. So a connection to a name
- * outlives its question, and later questions use it instead of beginning another look-up.
+ * The connections for the _questions_ with which a node asks other nodes about the cluster
+ * (`questions.ts`). A question has a short timeout, so that a dead node doesn't delay a start. The
+ * look-up of a host name in DNS may take longer. So a connection to a name outlives its question,
+ * and later questions use it instead of beginning another look-up.
  *
  * A look-up can't be cancelled, so every connection to a name gets `lookupMsMax` on top of its
  * timeout. Resolving names separately would need wider permissions. grpc-js doesn't tell when the
@@ -16,7 +17,8 @@ import { lookupMsOf } from "../../base/network/address.ts";
 import { clientOf, closeLater } from "./rpc.ts";
 
 /**
- * A connection is kept for this many look-ups, because the other node asks back before it answers.
+ * A connection is kept for the time of this many look-ups. Before the other node answers, it may
+ * ask this node in return, and must look up this node's name for that.
  */
 const KEPT_LOOKUPS = 2;
 

@@ -10,7 +10,9 @@
  *                                     ◄── written bytes    (at most 4 MiB are in flight)
  * ```
  *
- * A call only moves bytes. `../snapshots/outgoing.ts` decides whether another call follows.
+ * With the hello and the welcome, the nodes introduce themselves (`handshake.ts`). The _sink_
+ * writes the receiver's file. A call only moves bytes. `../snapshots/outgoing.ts` decides whether
+ * another call follows.
  *
  * @module
  */
