@@ -14,6 +14,9 @@
  * Like the Raft core, it has no clock, no random numbers and no I/O. What it remembers between two
  * calls only delays decisions, so a new leader can begin without it.
  *
+ * A _draining_ node is a node from which an operator wants all replicas moved away. A group's
+ * _former_ replicas are the replicas that it is moving away from, which may still be members.
+ *
  * @module
  */
 

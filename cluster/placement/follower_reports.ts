@@ -1,6 +1,8 @@
 /**
  * What the leaders of the groups say about their followers. A follower can't tell that it needs a
- * copy of the data, because only the leader knows where its own log begins.
+ * copy of the data, because only the leader knows where its own log begins. So the leader reports
+ * which voters are _behind_, and the leader of `default` also reports which members are _silent_:
+ * they haven't answered lately. `redundancy.ts` doesn't count their replicas toward a majority.
  *
  * @module
  */
@@ -47,7 +49,7 @@ export function followerReportOf(
 
 /**
  * The newest report about each group. A report outlasts the leader that sent it. Otherwise, a
- * replica that needs a copy would count during every election.
+ * replica that needs a copy would seem healthy during every election.
  */
 export class FollowerReports {
   readonly #reports = new Map<GroupId, FollowerReport>();

@@ -1,11 +1,15 @@
 /**
- * The arithmetic of majorities. While a group changes its members, it has several sets of voters,
- * and needs a majority in each.
+ * The arithmetic of majorities, with which `redundancy.ts` and `zone_loss.ts` find out how many
+ * failures a group survives. While a group changes its members, it has several sets of voters, and
+ * needs a majority in each.
  *
  * @module
  */
 
-/** How many more voters count than a majority needs, in the set that has the fewest to spare. */
+/**
+ * How many voters a group can lose and still have a majority in each set; negative if it already
+ * lacks one. Only the voters for which `counts` returns true contribute to a majority.
+ */
 export function spareOf<Voter>(
   sets: readonly (readonly Voter[])[],
   counts: (voter: Voter) => boolean,

@@ -130,7 +130,7 @@ export function chooseNodes<T extends NodeLocation>(
  * Tells how many replicas a group needs to survive the loss of any zone. Element `n - 1` of the
  * result is a zone whose loss would stop a group of `n` replicas, once the balancer has spread
  * them; "" if there is none. The result has `replicasMax` elements, or fewer if the cluster has too
- * few nodes that aren't draining.
+ * few nodes that aren't draining (being emptied at an operator's request).
  */
 export function fatalZonesOf(
   nodes: readonly BalancerNode[],

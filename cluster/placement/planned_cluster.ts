@@ -1,7 +1,7 @@
 /**
- * The balancer's model of the cluster as it will be when all moves are complete: the moves in
- * progress, and the moves that the balancer has just decided. With only the current state, the
- * balancer would send everything to the same empty node.
+ * The model that the balancer (`balancer.ts`) has of the cluster, as it will be when all moves are
+ * complete: the moves in progress, and the moves that the balancer has just decided. With only the
+ * current state, the balancer would send everything to the same empty node.
  *
  * @module
  */
@@ -34,6 +34,7 @@ export interface NodeLocation {
 export interface BalancerNode extends NodeLocation {
   /** Log time since when the node is unreachable, or null if it is up. */
   readonly downSinceMs: number | null;
+  /** True if an operator has asked to move all replicas away from the node. */
   readonly isDraining: boolean;
   /** The node keeps its replicas, but accepts no new replicas. */
   readonly isDiskFull: boolean;
@@ -47,8 +48,8 @@ export interface BalancerGroup {
   /** The hosts of the voters that the group has now. They differ from `hosts` during a move. */
   readonly voters: readonly HostId[];
   /**
-   * True while the catalogue lists former replicas, which the group's leader may not have removed
-   * yet.
+   * True while the catalogue lists _former_ replicas: the group is moving away from them, but its
+   * leader may not have removed them yet.
    */
   readonly hasFormer: boolean;
   /**
@@ -56,15 +57,15 @@ export interface BalancerGroup {
    * damaged. The balancer falls back on that host's node if no other node can take a new replica.
    */
   readonly vacated?: HostId | undefined;
-  /** How many replicas the group should have: 3 or 5. */
+  /** How many replicas the group should have, by the settings of its database. */
   readonly replicasWanted: number;
   /** The node or zone where an operator wants the leader. */
   readonly leaderPlace?: string | undefined;
   /** The leader's host, or null while there is none. */
   readonly leader: HostId | null;
   /**
-   * CPU seconds per second that the group costs its leader's node, averaged over a window. After a
-   * leader change, this is the former leader's value until the new leader has a whole window.
+   * CPU seconds per second that the group costs its leader's node, averaged over the last reports.
+   * After a leader change, the average continues from the reports of the previous leader.
    */
   readonly leaderLoad: number;
   /** CPU seconds per second that the group costs the node of each follower. */
@@ -93,6 +94,7 @@ export interface PlannedNode extends NodeLocation {
   readonly isAvailable: boolean;
   /** True if the node must lose its replicas: it has been down for long, or is draining. */
   readonly mustLeave: boolean;
+  /** The sums over the node's groups: load, bytes, replicas and leaders. */
   readonly amounts: [number, number, number, number];
   readonly groups: PlannedGroup[];
   /** Replicas that are being copied to this node. */

@@ -19,6 +19,10 @@
  * The status, the console, `dkv_failures_tolerated` and the refusals of `dkv member` all use this
  * count, and notice a change within about a second.
  *
+ * While a group moves, its `replicas` in the catalogue are where it should be. They include the
+ * new, _incoming_ replica, which may not vote yet. Its `former` replicas are leaving, and may still
+ * vote.
+ *
  * @module
  */
 
@@ -182,7 +186,8 @@ export class Redundancy {
     const isNews = answers !== null && this.#followers.receive([answers]);
     if (isNews || gone.length + connected.length > 0) this.#cached = null;
     if (this.#ticks++ % NEW_GROUP_TICKS === 0) this.#beginPeriod();
-    // A node ignores reports until its own connection is open, which its first report shows.
+    // Another node ignores this node's reports until its own connection to this node is open. Its
+    // first report shows that the connection is open, so this node then reports again.
     const hasNewPeer = connected.length > 0 || this.#hasFirstReport;
     this.#hasFirstReport = false;
     return hasNewPeer || isNews;
@@ -231,7 +236,10 @@ export class Redundancy {
     return this.reportOn([DEFAULT, ...placed.map(({ id }) => id)]);
   }
 
-  /** Like {@linkcode ownReport}, if the replicas of all other groups vote, and have no news. */
+  /**
+   * Like {@linkcode ownReport}, but visits only the groups in `ids`. Leave out only replicas that
+   * vote and have nothing new to report.
+   */
   reportOn(ids: readonly GroupId[]): ReplicaReport {
     const { votesIn, isVerifying, coreOf, isFull } = this.#options;
     return {

@@ -171,7 +171,8 @@ export class SplitAdvisor {
     const { largeShardBytes, busyShardPercent, busyShardMs, historyMs } =
       this.#settings;
     const kept = before?.end === end ? before : undefined;
-    // An advisor doesn't know when the splits before its start happened, and takes them for new.
+    // A range that is narrower than at the creation of a database comes from a split. An advisor
+    // doesn't know when the splits before its start happened, and assumes that they are recent.
     const wasSplit = end - start < INITIAL_WIDTH;
     const shrunkMs = kept?.shrunkMs ??
       timeMs + (wasSplit ? HISTORIES_UNTIL_SHRUNK * historyMs : 0);
