@@ -1,16 +1,17 @@
 /**
- * Lets idle replicas lie dormant. A quiescent group sends nothing (`cluster/group/quiescence.ts`),
- * but its node would still visit the replica in each tick and in each regular check. With a
- * thousand databases, these visits alone take a large part of a core. No tick and no check visits a
- * dormant replica.
+ * Lets idle replicas lie dormant. An idle group becomes _quiescent_: it sends nothing, not even
+ * heartbeats (`cluster/group/quiescence.ts`), but its node would still visit the replica in each
+ * tick and in each regular check. With a thousand databases, these visits alone take a large part
+ * of a core. No tick and no check visits a dormant replica.
  *
  * ```text
  *   awake ── quiescent, and no work left ──▶ dormant ── any use, or a deadline ──▶ awake
  * ```
  *
- * A dormant replica notices nothing by itself. So all replicas are roused when their surroundings
- * change, and each is reviewed every few minutes, because its history grows old. Rousing only
- * resumes the ticks: the group stays quiescent.
+ * A dormant replica notices nothing by itself. So all replicas are _roused_ when their surroundings
+ * change, such as the connections to other nodes. Rousing only resumes the ticks: the group stays
+ * quiescent. Every few minutes, each replica is also _reviewed_: it does its housekeeping, because
+ * its history grows old and must be compacted.
  *
  * A replica commits its file and lies dormant about ten seconds after its last request. A database
  * with a lease, such as the lease of a listener, is never idle. The price: an idle database keeps
@@ -167,7 +168,8 @@ export class Dormancy<Replica extends IdleReplica> {
   }
 
   /**
-   * Also holds back the replicas that were about to lie dormant, and haven't noticed a change yet.
+   * Rouses all dormant replicas. The awake replicas stay awake for a while, too, because one of
+   * them could otherwise become dormant before it has noticed the change.
    */
   rouseAll(): void {
     for (const replica of this.awake) this.rouse(replica);

@@ -1,6 +1,9 @@
 /**
  * A running replica of one group: connects the group to its node's Ready cycles, network and
- * snapshots.
+ * snapshots. `replicas.ts` opens and removes the replicas of a node.
+ *
+ * An idle group is _quiescent_: it sends no heartbeats (`../group/quiescence.ts`). Its replica may
+ * then become _dormant_, and gets no ticks until it is _roused_ (`dormancy.ts`).
  *
  * @module
  */
@@ -176,7 +179,7 @@ export interface ReplicaLinks {
     isStuck(parent: HostedReplica): boolean;
   };
   /**
-   * Tells how the other replicas have done in their checks; see
+   * Tells whether the other replicas have passed the checks of their key indexes; see
    * `cluster/verification/key_checks.ts`.
    */
   readonly keyChecks: () => {
@@ -282,7 +285,8 @@ export class HostedReplica {
     const isCopying = this.incoming.isBusy || this.#outgoing.size > 0;
     if (!isHealthy || isCopying || !group.settle()) return null;
     disk.requestCommit();
-    // Only a tick notices a failed sync, and any work on SQLite's log may lead to a sync.
+    // The replica stays awake while its file has work left. Only a tick notices a failed sync, and
+    // any work on SQLite's write-ahead log may lead to a sync.
     if (
       disk.isCommitDue || rows.file.wal.isAtWork || disk.full ||
       rows.file.unusedBytes >= RETURNED_BYTES_MIN
@@ -367,7 +371,7 @@ export class HostedReplica {
     };
   }
 
-  /** About how much memory the heads of messages take. */
+  /** About how much memory the heads of queues' messages take: their parts that stay in memory. */
   get headBytes(): number {
     return this.group.store.usage.headBytes;
   }

@@ -65,6 +65,7 @@ export interface MovedGroup {
   >;
   /** The newest configuration that is committed and applied. */
   readonly configuration: Configuration;
+  /** A _quiescent_ group is idle, and sends no heartbeats. `disturb` ends that state. */
   readonly quiescence: { readonly isQuiescent: boolean; disturb(): void };
   readonly leadership: {
     prefer(target: MemberId): void;

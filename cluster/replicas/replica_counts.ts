@@ -30,7 +30,7 @@ export interface ReplicaCountsOptions {
   };
   /** True once the file may be closed. */
   readonly isHalted: () => boolean;
-  /** Gives a dormant replica its ticks again. */
+  /** Gives an idle replica its ticks again, if they have stopped (`dormancy.ts`). */
   readonly rouse: () => void;
 }
 
@@ -49,6 +49,7 @@ export class ReplicaCounts {
   /** The current counts; the last known counts if the file can't be read. */
   get contents(): Contents {
     const store = this.#options.store();
+    // After a split, `countedWidth` is 0 until the shard has counted the keys of its new range.
     const isEstimate = this.#contents.countedWidth === 0;
     if (store.appliedIndex !== this.#index || store.isPaused || isEstimate) {
       this.#contents = this.#read(() => store.usage.contents) ?? this.#contents;
@@ -57,7 +58,7 @@ export class ReplicaCounts {
     return this.#contents;
   }
 
-  /** The extent of the history. */
+  /** How far back the history of old versions reaches, and how much space it takes. */
   get history(): GroupHistory {
     const { rows, store, quotaBytes, jobBytes, oldestHold } = this.#options;
     const { state, usage: { historyBytes } } = store();
@@ -70,7 +71,8 @@ export class ReplicaCounts {
         index: state.appliedIndex,
       };
     }
-    // Blocks store similar keys in less space than the estimate assumes.
+    // `historyBytes` is an estimate that can exceed the size of all data, because the file stores
+    // similar keys in less space than the estimate assumes.
     const bytes = Math.min(historyBytes, this.#read(quotaBytes) ?? 0);
     return {
       oldestMs: Math.max(0, this.#oldest.timeMs),

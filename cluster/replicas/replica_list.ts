@@ -46,7 +46,10 @@ export class ReplicaList {
     return this.#created;
   }
 
-  /** True if the node has created a replica that its catalogue is too old to know. */
+  /**
+   * True if the node has created a replica that its catalogue is too old to know. The catalogue's
+   * _epoch_ counts its changes, and the id of a replica has the epoch in which it was placed.
+   */
   get isAheadOfCatalogue(): boolean {
     const { epoch } = this.#options.main.catalogue;
     return this.#created.values().some((id) =>

@@ -44,7 +44,10 @@ export interface ReplicaSummary {
   readonly pendingWrites: number;
   /** The number of this node's writes that have failed for other reasons than their content. */
   readonly failedWrites: number;
-  /** See `LeaderChanges.takeovers`. */
+  /**
+   * How often this replica has become the leader, except in the first election or by a handover for
+   * a restart or the balancer.
+   */
   readonly takeovers: number;
 
   /** Empty until the first leader has written the id. */
@@ -138,11 +141,11 @@ export interface ReplicaFigures extends ReplicaSummary {
   /** The size that a quota of bytes counts. */
   readonly quotaBytes: number;
   readonly history: GroupHistory;
-  /** The copies that this replica sends, and that were refused or interrupted. */
+  /** The number of snapshots that this replica sends, and that were refused or interrupted. */
   readonly failingCopies: number;
 }
 
-/** What a group holds that this node leads. */
+/** The keys and queues of a group that this node leads. */
 export interface LedKeys {
   readonly database: string;
   /** The id of the group. */

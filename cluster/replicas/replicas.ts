@@ -14,9 +14,9 @@
  * majority has removed it from its group. Its file is kept until then, because it may be the last
  * copy of some writes.
  *
- * The repair needs nothing but the steps that move a replica to another node (`moves.ts`). In
- * return, a group without a majority of intact replicas doesn't repair itself, and its file can be
- * restored only until the journal needs the space of its log.
+ * The repair needs nothing but the steps that move a replica to another node (`moves.ts`). The
+ * price: a group without a majority of intact replicas doesn't repair itself, and an operator can
+ * restore the damaged file only until the journal needs the space of its log.
  *
  * Damage of the journal or of `default.db` stops the node instead, which must then join as a new
  * member, and copy its intact replicas again, too. The replica of `default` is the node's
@@ -465,7 +465,8 @@ export class Replicas {
    * woken, whose election timeout has only begun. `default` never quiesces, and needs no such help.
    */
   nodeFellSilent(nodeId: string): void {
-    // A node that leads nothing falls silent between any two of its reports.
+    // A node that leads nothing falls silent between any two of its reports. That is normal, so the
+    // dormant replicas are visited only if the node leads one of their groups.
     const { dormancy } = this;
     const replicas = dormancy.hasLeaderOn(nodeId) ? this.all : dormancy.awake;
     for (const replica of replicas) {
