@@ -4,6 +4,10 @@
  * goes on serving meanwhile. As for other commits, the thread blocks for syncs only on a tight
  * disk.
  *
+ * SQLite commits into its write-ahead log, and a _checkpoint_ copies that log into the file. A
+ * reader of an older state holds the checkpoint up. The log is _frozen_ once the file is about to
+ * be replaced or deleted (`../disk/wal.ts`).
+ *
  * @module
  */
 
@@ -18,8 +22,8 @@ import { mergeInBackground } from "../group/background_merge.ts";
 import type { ShrinkableReplica } from "./file_shrinker.ts";
 
 /**
- * How often to try to empty the write-ahead log. Each new entry spoils an attempt, so a busy
- * replica keeps its log, which it would fill again anyway.
+ * How often to try to empty the write-ahead log. Each new entry of the Raft log spoils an attempt,
+ * so a busy replica keeps its log, which it would fill again anyway.
  */
 const WAL_ATTEMPTS_MAX = 3;
 
@@ -137,7 +141,8 @@ class Defragmentation {
     const { commits, file } = disk.rows;
     if (this.#isDiskTight() || disk.full) return disk.makeSpace();
     if (disk.isInEntry || file.wal.isFrozen) return;
-    // Behind a reader, moving pages would only take more space.
+    // To shrink the file, SQLite moves pages through its write-ahead log. While a reader keeps that
+    // log from being copied, moving pages would only take more space.
     if (file.freeBytes > 0 && !this.#isWalHeldUp) {
       commits.shrink(SHRINK_BYTES_MAX / PAGE_BYTES);
     }

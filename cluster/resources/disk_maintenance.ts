@@ -24,8 +24,10 @@ import { FileShrinker, RETURNED_BYTES_MIN } from "./file_shrinker.ts";
 
 /** What the regular checks of a node add up over its replicas; see `../replicas/`. */
 export interface ReplicaSizes {
+  /** The memory for the parts of queues' messages that stay in memory. */
   readonly headBytes: number;
   readonly fileBytes: number;
+  /** About how much disk space the next commit of the SQLite file needs. */
   readonly pendingBytes: number;
 }
 
@@ -45,8 +47,8 @@ const SPACE_RETRY_TICKS = 10;
  */
 const FILLING_TICKS = 600;
 /**
- * A full disk accepts writes again with `ROOM_BYTES.recovered`, or once it has this much more than
- * came free by itself.
+ * A full disk accepts writes again once its free space reaches `ROOM_BYTES.recovered`, or is this
+ * much larger than it was `SETTLE_TICKS` after the disk became full.
  */
 const GAINED_BYTES = 8 * MIB;
 /**
@@ -61,7 +63,8 @@ const RECOVERY_TICKS = 20;
 const SETTLE_TICKS = 60;
 /**
  * The uncommitted changes of all replicas may have this share of the node's memory. They take about
- * three times their size, in SQLite's pages and in the redo logs.
+ * three times their size, in SQLite's pages and in the statements that the node keeps to repeat a
+ * transaction (`../disk/redo_log.ts`).
  */
 const UNCOMMITTED_PART = 1 / 64;
 /**
@@ -81,7 +84,7 @@ export interface DiskMaintenanceOptions {
   readonly scheduler: Scheduler;
   /** The memory of the process. Default: no limit. */
   readonly memoryBytesMax?: number | undefined;
-  /** Returns the running replicas that aren't dormant. */
+  /** Returns the running replicas that aren't dormant: idle, and without ticks. */
   readonly replicas: () => readonly ReplicaWithFile[];
   /** The other replicas. Default: none. */
   readonly dormant?: () => { readonly totals: ReplicaSizes; rouseAll(): void };
@@ -254,8 +257,8 @@ export class DiskMaintenance {
   #schedule(replica: ReplicaWithFile): void {
     if (this.#scheduled.has(replica)) return;
     this.#scheduled.add(replica);
-    // Until the disk is full, writes may use all of the node's time. They would outrun commits that
-    // only get a share of it.
+    // On a disk that is tight but not yet full, writes may use all of the node's time. They would
+    // outrun commits with the priority "background", which only get a share of that time.
     const priority = this.room.level === "tight" ? "bulk" : "background";
     this.#options.scheduler.schedule(() => {
       let hasMore = false;

@@ -13,10 +13,12 @@ import type { ReplicaFiles } from "../disk/data_directory.ts";
 import type { CopyProgress } from "../snapshots/outgoing.ts";
 
 /**
- * A copy leaves the headroom free, and as much again is for the writes during the copy. So the
- * warning comes before a copy is refused.
+ * The free space that a node needs besides the copy itself. A copy must leave `diskHeadroomBytes`
+ * free, and as much again is for the writes during the copy. So the warning comes before a copy is
+ * refused.
  */
 const COPY_MARGIN_BYTES = 2 * LIMITS.diskHeadroomBytes;
+/** The states of an outgoing snapshot in which its file takes space on this node. */
 const STATES_WITH_FILE: readonly CopyProgress["state"][] = [
   "preparing",
   "sending",
@@ -41,7 +43,7 @@ interface SizedReplica {
 
 interface SizedReplicas {
   readonly awake: readonly SizedReplica[];
-  /** Of the dormant replicas, which send no copies. */
+  /** The largest file of the dormant replicas. They are idle, and send no copies. */
   readonly largestFileBytes: number;
 }
 
@@ -60,7 +62,10 @@ export function diskSpaceOf(replicas: SizedReplicas, disk: Disk): DiskSpace {
   };
 }
 
-/** Visits no dormant replica, because the node's reports need the result several times a second. */
+/**
+ * How many more free bytes the node needs to copy its largest replica; 0 if it has the room. Visits
+ * no dormant replica, because the node's reports need the result several times a second.
+ */
 export function copyLacksBytesOf(
   { awake, largestFileBytes }: SizedReplicas,
   disk: Disk,

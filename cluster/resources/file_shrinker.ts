@@ -80,7 +80,8 @@ export class FileShrinker {
     const { disk } = replica;
     const steps = shrink(disk, plan);
     plan.isScheduled = true;
-    // With one owner, the files take turns, and only one of them has moved pages in memory.
+    // The scheduler runs the jobs of one owner in turn. So the files take turns, and only one of
+    // them has moved pages in memory.
     this.#scheduler.schedule(() => {
       plan.isScheduled = false;
       replica.guard(() => {
@@ -117,11 +118,13 @@ function review(
 function* shrink(disk: ReplicaStorage, plan: Plan): Steps<void> {
   const { rows } = disk;
   const hasSurplus = () => rows.file.freeBytes > (plan.keptBytes ?? Infinity);
-  // Moved pages stay in memory until their commit, and the redo log doesn't show their size.
+  // Moved pages stay in memory until their commit, and the size of the uncommitted changes doesn't
+  // include them. So no more pages move while a commit is waiting.
   if (disk.isCommitWaiting && !disk.tryCommit()) return;
   if (rows.commits.hasWalBacklog || !hasSurplus()) {
-    // The log can shrink only right after a commit. If every commit waited for its read-ahead, a
-    // busy replica would have new changes by the next tick, and its log would never shrink.
+    // The log can shrink only right after a commit. If every commit waited until the log had been
+    // read into the kernel's cache (`../disk/read_ahead.ts`), a busy replica would have new changes
+    // by the next tick, and its log would never shrink.
     const readsAhead = rows.commits.uncommittedBytes > SMALL_COMMIT_BYTES;
     if (!disk.tryCommit({ readsAhead })) return;
     const outcome = rows.commits.shrinkWal();

@@ -2,15 +2,15 @@
  * Keeps a node within its memory. Keys and values are on disk, and their caches have a budget
  * (`store/lsm/memory.ts`). Two limits cover the rest:
  *
- * - If the part of queues' messages that stays in memory (`store/queues/head.ts`) has taken its
- *   share, the node refuses new messages.
+ * - Each message of a queue has a small part that stays in memory, its _head_
+ *   (`store/queues/head.ts`). If the heads have taken their share, the node refuses new messages.
  * - If the whole process is nearly too large, the node first shrinks these caches, and collects
  *   garbage. If that isn't enough, it refuses all writes that add data.
  *
- * It refuses only its own clients, and still applies the log, so it never falls behind.
+ * The node refuses only its own clients, and still applies the log, so it never falls behind.
  *
- * The kernel would kill the node without warning, and the other replicas with it, because they have
- * the same data.
+ * Without these limits, the kernel would kill the node without warning. The nodes of the other
+ * replicas would die, too, because they have the same data.
  *
  * The node collects garbage sooner above three quarters of its memory, and refuses writes above
  * seven eighths. Messages also take at most half of V8's heap limit.
@@ -80,7 +80,10 @@ export function keyIndexBytesMax(
 }
 
 interface NodeMemoryOptions {
-  /** The memory that the heads of messages take now, in all replicas and standbys. */
+  /**
+   * The memory that the heads of messages take now, in all replicas, and in the copies of shards
+   * that are about to split.
+   */
   readonly headBytes: () => number;
   readonly replicaCount: () => number;
   readonly keyIndexes: IndexMemory;
@@ -92,7 +95,10 @@ interface NodeMemoryOptions {
 /** Why a node refuses some writes. */
 export interface MemoryRefusal {
   readonly text: string;
-  /** True if even the margin for listeners and their commits is used up. */
+  /**
+   * Listeners and their commits may exceed the limit by a margin, so that a backlog of messages can
+   * drain. True if even that margin is used up.
+   */
   readonly isMarginUsedUp: boolean;
 }
 
@@ -173,7 +179,8 @@ export class NodeMemory {
   measure(): void {
     const { process } = this.#options;
     const { refusal, messageRefusal } = this;
-    // New values may have filled their reserved part, while no new page has made the pages yield.
+    // Cached values and cached pages share one budget, and a part of it is reserved for values.
+    // Values may have filled that part, while the pages haven't shrunk because no page was added.
     this.#options.keyIndexes.shrinkCache();
     this.refusal = process === undefined ? null : this.#measureProcess(process);
     this.messageRefusal = this.#measureHeads();
@@ -195,7 +202,10 @@ export class NodeMemory {
     };
   }
 
-  /** Leases, sessions and watches have limits for each database. Only this limits their sum. */
+  /**
+   * Refuses writes if the whole process is too large. Leases, sessions and watches have limits for
+   * each database, but only this check limits their sum over all databases.
+   */
   #measureProcess(process: ProcessMemory): MemoryRefusal | null {
     const { keyIndexes, replicaCount } = this.#options;
     const { bytesMax } = process;
