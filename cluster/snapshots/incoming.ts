@@ -1,6 +1,8 @@
 /**
  * Receives the snapshots of one replica, one at a time. The file outlasts the connections that fill
- * it, and the replica stays with its sender whoever leads. `outgoing.ts` is the other end.
+ * it, and the replica keeps receiving from the same sender even if the leader changes. A sender
+ * regularly repeats its _offer_ of the snapshot, and this replica answers with a verdict.
+ * `outgoing.ts` is the other end.
  *
  * The whole copy is verified before it replaces the replica's file, with one rename, so that damage
  * doesn't spread. If the copy is damaged, the sender verifies its own file. The replica keeps its

@@ -9,16 +9,18 @@
  *      └────────────── any other failure, after a pause ───────┘ └──┘ broken link: resumes
  * ```
  *
- * In every state, the sender repeats its offer, and the receiver answers. So a lost message changes
- * nothing. Only a leader begins to prepare a snapshot, but it finishes the snapshot in any role.
+ * In every state, the sender repeats its _offer_, a message with the id and the size of the
+ * snapshot, and the receiver answers whether it accepts. So a lost message changes nothing. Only a
+ * leader begins to prepare a snapshot, but it finishes the snapshot in any role.
  *
  * A large copy may take longer than a connection or a term lasts. A snapshot has only committed
  * entries, so it is valid whoever leads, and all replicas keep the log that follows it.
  *
  * The price: after the sender has died, the next leader waits 10 seconds. For a receiver that is
- * gone, the sender keeps its file for an hour, unless its own disk fills up. A second copy is
- * needed if the leader lacks the log after the first: because the log outgrew both the replica and
- * `logBytesMax`, or 16 MiB on a nearly full disk, or because that leader had restarted.
+ * gone, the sender keeps its file for an hour, unless its own disk fills up. The receiver needs a
+ * second snapshot if the leader lacks the log entries that follow the first. That happens if the
+ * log has grown larger than both the replica and `logBytesMax` (on a nearly full disk, larger than
+ * 16 MiB), or if that leader has restarted.
  *
  * @module
  */
@@ -47,7 +49,10 @@ const PAUSE_TICKS_MAX = 600;
 const LOG_DROPPED =
   "The leader could not keep the writes made during the copy: free space on its disk, or write less";
 
-/** True for the errors of a connection after which the receiver still has its part of the file. */
+/**
+ * True for the errors of a connection after which the receiver still has its part of the file. That
+ * includes DATA_CORRUPT, which the receiver reports if a chunk fails its checksum.
+ */
 function isLinkFailure(error: DkvError): boolean {
   return hasClass(error, "busy", "timeout") ||
     hasCode(error, "UNREACHABLE", "DATA_CORRUPT");
