@@ -9,6 +9,10 @@
  * past the split entry, starts an empty child instead. The child's leader sends it a snapshot. So
  * does a founder that has no space for the file when a majority has the child already.
  *
+ * A _standby_ is a copy of the parent's file that follows the parent's log (`standby.ts`). At the
+ * split entry, the node _adopts_ the standby: it becomes the child's file. A `Handover` is the
+ * parent's record of the child that its replicas must create.
+ *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
  */
@@ -116,7 +120,7 @@ export class ChildFiles {
     return index;
   }
 
-  /** About how much memory the heads of messages take in all standbys, once they are loaded. */
+  /** About how much memory the messages of queues take in all standbys, once they are loaded. */
   get headBytes(): number {
     return this.#attempts.values()
       .filter(({ standby }) => standby.failure === null)
@@ -208,7 +212,8 @@ export class ChildFiles {
   /** True if this node has the child of a split, or isn't going to make it. */
   #mayPass({ group, founders }: Handover): boolean {
     const { main, replicas: { list } } = this.#options;
-    // A catalogue from before the split can't tell whether this node is a founder.
+    // A catalogue from before the split can't tell whether this node is a founder. The epoch counts
+    // the changes of the catalogue.
     if (main.catalogue.epoch < epochOf(founders[0]!)) return false;
     if (this.#forgone.has(group)) return true;
     return list.created.has(group) || !this.#ownFounder(group, founders);

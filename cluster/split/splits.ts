@@ -1,6 +1,8 @@
 /**
  * Takes this node's steps in the splits that the catalogue lists. The shard that splits is the
- * _parent_, and the new shard is the _child_. Its _founders_ are on the nodes of the parent.
+ * _parent_, and the new shard is the _child_. The child's first replicas, its _founders_, are on
+ * the nodes of the parent. Each of these nodes prepares a _standby_: a copy of the parent that
+ * follows the parent's log (`standby.ts`).
  *
  * ```text
  *   each founder      checks its room, makes a standby ─▶ READY or ABORT       catalogue
@@ -24,18 +26,21 @@
  *
  * - The split takes effect at the end of its entry. Otherwise, a later command of the same entry
  *   would run in both shards.
- * - The child is listed only after the split is committed, and a read checks the shard after its
- *   read index. So a deposed parent serves no read after the child has taken writes.
+ * - The catalogue lists the child only after the split is committed, and a read checks the shard
+ *   after its read index. So a deposed parent serves no read after the child has taken writes.
  * - An empty replica votes, but never campaigns, so replicas without data can't elect each other.
  * - Until the child has a majority, the parent sends no snapshot from after the split, and keeps
  *   its log within the usual limit. Otherwise, only one node might ever make the child.
- * - The child is in the node's list of replicas from the first step on. So a replay of the split
- *   doesn't overwrite a running child, and the child's file doesn't outlive its database.
- * - The copy starts again if a snapshot replaces the parent. A diverged replica refuses the split.
+ * - The child counts as placed on its founders' nodes from the first step on
+ *   (`../replicas/replica_list.ts`). So a replay of the split doesn't overwrite a running child,
+ *   and the child's file doesn't outlive its database.
+ * - The copy starts again if a snapshot replaces the parent. A replica whose data differs from the
+ *   other replicas refuses the split.
  * - Once a split is finished, a node creates an empty child, which gets a snapshot. So a node that
  *   was down for two splits doesn't wait for a chain of parents.
  * - The catalogue decides, and refuses an abort afterwards, so no abort races with the split entry.
- * - Sessions don't keep the refusal of a busy database, or a retried split would never begin.
+ * - If a split is refused because the database is busy, the client's session doesn't keep that
+ *   result. Otherwise, each retry would get the same refusal.
  * - Log time stands still while a replica waits for its copy, so no lease expires meanwhile.
  *
  * These cases are left open, and none of them loses data:
@@ -194,9 +199,12 @@ export class Splits {
     const child = replicas.get(split.group);
     if (child !== undefined) this.#finish(child, parent);
     if (parent === undefined) return;
-    // A quiescent leader would hear nothing of followers that need its help to catch up.
+    // Keep the parent awake. An idle (quiescent) leader sends no heartbeats, and so would hear
+    // nothing of followers that need its help to catch up.
     if (parent.isLeader) parent.group.quiescence.disturb();
     const { shardsMin, splits } = parent.group.store.ownership.shard!;
+    // `shardsMin` is the number of shards that a client of the parent must know, and `split.child`
+    // is the child's number. So the condition holds until the parent has applied the split entry.
     if (shardsMin <= split.child) {
       this.#prepare(parent, splitting);
       if (splitting.isDecided && parent.isLeader) this.#split(parent, split);

@@ -74,7 +74,10 @@ export class Standby {
   #uncommittedBytes = 0;
   /** True while a job applies entries. */
   #isApplying = false;
-  /** The rest of that job, while it waits for the large entry of another file. */
+  /**
+   * The rest of that job, while it waits for its turn: a node applies only one large log entry at a
+   * time (`../disk/large_entries.ts`).
+   */
   #waiting: Steps<void> | null = null;
   #hasCaughtUp = false;
   #hasEnded = false;
