@@ -1,6 +1,8 @@
 /**
  * Runs the checks of a node's key indexes (`store/key_index/key_sum.ts`), and finds out whether a
- * replica that has failed its check could be copied from a good replica.
+ * replica that has failed its check could be copied from a good replica. A _key index_ is a store's
+ * tree of all its keys. A check reads all keys from the tree, and compares the sum of their hashes
+ * with the sum that the writes have kept.
  *
  * A defect in dkv can strike all replicas alike, and their last checks may be a day old. So a
  * failed replica asks the others, by the regular reports of the nodes (`cluster/load_reports.ts`):
@@ -94,7 +96,10 @@ export class KeyChecks {
     return [...this.#failed].filter((replica) => replica.hasFailedCheck);
   }
 
-  /** Call on every tick, before a new replica can become dormant. */
+  /**
+   * Call on every tick, before the replicas tick. Otherwise, a new replica could become dormant
+   * (`../replicas/dormancy.ts`) before its first check has begun.
+   */
   tick(): void {
     const { replicas, isUp } = this.#options;
     for (const replica of replicas.dormancy.awake) {
@@ -183,7 +188,10 @@ export class KeyChecks {
     }
   }
 
-  /** In their share of the time, the checks would take three minutes for a million keys. */
+  /**
+   * Gives the checks more than their usual share of the time while the node has few requests. With
+   * the usual share, they would take three minutes for a million keys.
+   */
   #hurryIfQuiet(): void {
     const { replicas, scheduler, tickMs } = this.#options;
     const sample = this.#sample;
@@ -251,7 +259,7 @@ export class KeyChecks {
     if (!replica.hasFailedCheck || this.#failed.has(replica)) return;
     const { group, disk } = replica;
     this.#failed.add(replica);
-    // A quiescent replica would neither hand its leadership over, nor commit the fault.
+    // An idle (quiescent) replica would neither hand its leadership over, nor commit the fault.
     group.quiescence.disturb();
     disk.requestCommit();
     this.#options.logger.error(

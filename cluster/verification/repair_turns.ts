@@ -1,9 +1,9 @@
 /**
  * Lets the nodes take turns in stopping a damaged replica. Nodes that started together also verify
- * together. If two of them stopped their replicas of one group at once, each would count on the
- * other, and the group would lose the majority that the repair needs.
+ * their files together (`verification.ts`). If two of them stopped their replicas of one group at
+ * once, each would count on the other, and the group would lose the majority that the repair needs.
  *
- * The turns follow from the time of the cluster, so they need no messages.
+ * The turns follow from the wall time of the cluster, so they need no messages.
  *
  * @module
  */

@@ -1,23 +1,25 @@
 /**
  * Verifies all files of a node regularly, so that damage in data that nobody reads is found while
- * other copies exist. A pass reads the file of each replica, then checks each key index
- * (`key_checks.ts`), and then reads the journal. It wakes no dormant replica
- * (`../replicas/dormancy.ts`).
+ * other copies exist. A pass reads the file of each replica, then checks each key index, which is a
+ * store's tree of all its keys (`key_checks.ts`), and then reads the journal. It wakes no idle
+ * replica (`../replicas/dormancy.ts`).
  *
  * A start verifies the same files, and counts as the first pass. So the node needn't remember its
  * passes, however often it restarts.
  *
  * The repair of a file begins by stopping its replica, or the whole node. If that would cost a
- * group its majority, an unread byte would cause an outage, and nothing could be repaired. So such
- * a file stays in use, with a warning. That is safe, because every read checks its own rows.
+ * group its majority, a damaged byte that nobody reads would cause an outage, and nothing could be
+ * repaired. So such a file stays in use, with a warning. That is safe, because every read checks
+ * its own rows.
  *
  * A worker reads one file at a time, and pauses so that it works for 2% of the time. Such a share
  * suits every disk, and needs no setting. But SQLite checks the structure of a file in one
  * statement, which doesn't pause, and holds up the checkpoints. So the write-ahead log grows by all
  * writes of that time, and a start after a crash must read that log.
  *
- * Pages in the cache of the operating system hide the disk beneath them. A leader that meets damage
- * while it makes a snapshot, before a pass has found the damage, stops its replica at once.
+ * Two limits remain. A pass doesn't notice damage on the disk while the operating system has an
+ * intact page in its cache. And a leader that meets damage while it makes a snapshot, before a pass
+ * has found the damage, stops its replica at once.
  *
  * @module
  */
@@ -176,7 +178,8 @@ export class Verification {
   #continue(pass: Pass): void {
     pass.found = pass.found.filter((damage) => !this.#tryToSettle(damage));
     if (this.#pass === null) return; // The repair has stopped the node.
-    // A reader would hold up the snapshot, or keep the space of a deleted file.
+    // Stop reading an obsolete file. The reader would hold up the snapshot that replaces the file,
+    // or keep the space of a deleted file in use.
     if (pass.reading?.file.isObsolete()) {
       pass.reading.cancel();
       pass.reading = null;

@@ -1,5 +1,8 @@
 /**
- * Lists the files of a node for `verification.ts`, each with what its repair would stop.
+ * Lists what `verification.ts` verifies on a node: the SQLite file of each replica, the key index
+ * (the tree of all keys) in that file, and the journal. A repair stops the replica, or the whole
+ * node for `default` and the journal. So each item says whether it is _dispensable_: whether every
+ * group would keep its majority after that stop.
  *
  * @module
  */
@@ -53,7 +56,7 @@ function fileOf(
     },
     setDamaged(isDamaged) {
       replica.isDamaged = isDamaged;
-      // A quiescent leader wouldn't hand over.
+      // Wake the group: an idle (quiescent) leader wouldn't hand its leadership over.
       if (isDamaged) replica.group.quiescence.disturb();
     },
     fail: replica.fail,
