@@ -1,6 +1,7 @@
 /**
- * Runs the balancer, which decides which nodes have the replicas of each group. This module tells
- * it the state of the cluster, and writes its decisions into the catalogue.
+ * Runs the balancer (`placement/balancer.ts`), which decides which nodes have the replicas of each
+ * group. This module tells it the state of the cluster, and writes its decisions into the
+ * catalogue.
  *
  * ```text
  *   every node            reports its load to the leader of `default` (`load_reports.ts`)
@@ -126,11 +127,16 @@ export class Balancing {
   #refusalsLoggedMs: number | null = null;
   /** The last report about each group, by the id of the group. */
   readonly #reports = new Map<string, Report>();
-  /** By node: the tick of its last report, which also confirms the loads of its dormant groups. */
+  /**
+   * By node: the tick of its last report, which also confirms the loads of its dormant groups.
+   * These groups are idle, and most reports leave them out (`replicas/dormancy.ts`).
+   */
   readonly #heardTicks = new Map<HostId, number>();
   /** True if the load of any group has been reported since the last decision. */
   #hasNewLoads = false;
-  /** The epoch of the catalogue and the log time at the last decision. */
+  /**
+   * The epoch of the catalogue, which counts its changes, and the log time at the last decision.
+   */
   #decided = { epoch: -1, timeMs: 0 };
   readonly #fullDisks = new Set<HostId>();
   /** The nodes without room for another replica, which include the nodes with full disks. */
@@ -211,8 +217,9 @@ export class Balancing {
       // A new leader has only a part of the first period. The average of a dormant group would
       // never fall, because no further reports follow.
       const before = load.isDormant ? load : this.#reports.get(group) ?? load;
-      // A report names no hot shard key once the load has fallen, while the average may still be
-      // high. Without the earlier key, a useless split would seem due.
+      // A report names no hot shard key (the shard key with the most requests) once the load has
+      // fallen, while the average may still be high. Without the earlier key, a useless split would
+      // seem due.
       const { hotShardKey, hotPercent } = load.hotPercent ? load : before;
       this.#reports.set(group, {
         ...load,
@@ -227,7 +234,11 @@ export class Balancing {
     }
   }
 
-  /** Lets the loads that a node has reported grow old, unless it reports them again. */
+  /**
+   * Called for a complete report, which includes all dormant groups that the node leads. From now
+   * on, the node's earlier loads of dormant groups can expire, so a group that the report lacks
+   * doesn't keep this node as its leader for ever.
+   */
   #forgetDormancy(host: HostId): void {
     for (const [group, report] of this.#reports) {
       if (report.host === host && report.isDormant) {

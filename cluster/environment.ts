@@ -3,9 +3,10 @@
  * has the interface and the implementation for a real process; the simulator has a second
  * implementation.
  *
- * A simulator that only imitated the node would never run its readiness checks or its admission of
- * peers, and so miss faults that lose databases. In return, the node's code uses callbacks instead
- * of promises, and a minute covers far fewer seeds than an abstract model would.
+ * So the simulator (`tests/sim/`) runs the node's real code. A simulator that only imitated the
+ * node would never run the node's readiness checks or its admission of peers, and so would miss
+ * faults that lose databases. The price: the node's code uses callbacks instead of promises, and
+ * the simulator tries far fewer random seeds in a minute than it could with an abstract model.
  *
  * @module
  */

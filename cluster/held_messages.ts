@@ -1,6 +1,10 @@
 /**
- * Messages of other nodes that must wait until this node has saved a small file, such as a higher
- * cluster version. To the groups, they look like messages that a slow network has delayed.
+ * Messages of other nodes that must wait until this node has saved a small file, such as the file
+ * with a higher cluster version. `host.ts` decides which messages wait. To the groups, they look
+ * like messages that a slow network has delayed.
+ *
+ * A _frame_ is a batch of messages from one node. A _hello_ is the message with which that node has
+ * introduced itself.
  *
  * @module
  */

@@ -1,8 +1,8 @@
 /**
  * The users as this node knows them. They belong to the group `default`, and the other databases
  * need them, too. So a node that has lost contact with the leader of `default` could serve another
- * database with permissions that have been revoked. Instead, it asks that leader regularly, and
- * soon stops to serve users if there is no answer:
+ * database with permissions that have been revoked. To prevent that, the node asks that leader
+ * regularly, and soon stops serving users if there is no answer:
  *
  * ```text
  *   a read of `default` begins ──▶ it ends: the node knows all changes from before its beginning

@@ -10,8 +10,10 @@
  *   the load of the groups that it leads      ──▶ the leader of `default` (`balancing.ts`)
  * ```
  *
- * Most reports leave out the dormant replicas (`cluster/replicas/dormancy.ts`). A _complete_ report
- * includes them. It follows each change that could leave another node without their state.
+ * Most reports leave out the dormant replicas, which are idle and get no ticks
+ * (`cluster/replicas/dormancy.ts`). A _complete_ report includes them. A node sends a complete
+ * report after each change that could leave another node without the state of these replicas, such
+ * as a new leader of `default`.
  *
  * @module
  */
@@ -32,7 +34,7 @@ import type { Redundancy, ReplicaReport } from "./placement/redundancy.ts";
 import { loadsOf, type Traffic, trafficOf } from "./placement/load.ts";
 import type { HotShardKey } from "./placement/split_advice.ts";
 
-/** What one node tells another node about the checks of its keys. */
+/** What one node tells another node about the checks of its key indexes. */
 export type CheckReport = Pick<Load, "failedChecks" | "passedChecks">;
 
 /** How often a node sends its report. */
@@ -125,7 +127,11 @@ export class LoadReports {
   readonly #reported = new WeakMap<object, ReplicaWork>();
   /** The load of each group in its last regular report. */
   readonly #loads = new Map<GroupId, GroupLoad>();
-  /** What the last complete report was based on; null if any node has had news since. */
+  /**
+   * The term and the leader of `default`, and the count `dormancy.changes`, at the last complete
+   * report. Null makes the next regular report complete, for example after a node has connected or
+   * has sent a changed report.
+   */
   #completeFor: string | null = null;
 
   constructor(options: LoadReportsOptions) {
@@ -249,7 +255,9 @@ export class LoadReports {
 
   /**
    * The new counts of the shards whose range has changed since the last regular report, with their
-   * last known load. The list of the databases would otherwise wait for the next regular report.
+   * last known load. `countedWidth` is the width of the hash range that the counts cover. Without
+   * this early report, the list of the databases would show the counts from before a split until
+   * the next regular report.
    */
   #recountSplitShards(): GroupLoad[] {
     return [...this.#options.replicas.work({ withDormant: false }).values()]

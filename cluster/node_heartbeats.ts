@@ -1,9 +1,9 @@
 /**
  * Notices a frozen node on behalf of all _quiescent_ groups, which are idle and send no heartbeats
- * of their own (`group/quiescence.ts`). The node of their leaders sends one heartbeat to each node
- * of their followers, however many groups there are, and only while it sends that node nothing
- * else. If a node is silent for longer than the shortest election timeout, the followers of its
- * groups campaign.
+ * of their own (`group/quiescence.ts`). Instead, a node that leads such groups sends one heartbeat
+ * to each node with one of their followers, however many groups there are, and only while it sends
+ * that node nothing else. If a node is silent for longer than the shortest election timeout, the
+ * followers of the groups that it leads start an election.
  *
  * @module
  */
@@ -27,8 +27,9 @@ export class NodeHeartbeats {
    */
   readonly #intervalTicks: number;
   /**
-   * A node may stall just before its heartbeat is due. With the interval added, such a stall causes
-   * an election only if it lasts as long as a stall that could cause one in a busy group.
+   * A node may stall just before its heartbeat is due. So the limit for its silence is the interval
+   * between heartbeats plus the shortest election timeout. A stall then causes an election only if
+   * it is long enough to cause an election in a busy group, too.
    */
   readonly #silentTicksMax: number;
   /** By node: the tick at which this node last sent it any message. */

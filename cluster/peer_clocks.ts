@@ -1,6 +1,7 @@
 /**
- * What the clocks of the other nodes show. Every frame from another node carries the sender's time
- * of day, and `cluster/group/wall_clock.ts` computes the time of a majority from these readings.
+ * What the clocks of the other nodes show. Every batch of messages from another node carries the
+ * sender's time of day, and `cluster/group/wall_clock.ts` computes the time of a majority from
+ * these readings.
  *
  * A node that is alone has no majority that could correct its clock. So each node also compares its
  * time of day with its monotonic clock, and ignores a sudden jump for a while. Otherwise, a clock

@@ -28,8 +28,9 @@ import type { Cancel, Clock } from "../base/time/clock.ts";
  */
 const CATCH_UP_TICKS_MAX = 4;
 /**
- * A longer stall counts as only this many ticks. All replicas stall on the same large entry, and
- * would otherwise use up their election timeouts while the leader can't send either.
+ * If the process stalls for more ticks than it may catch up on, the stall counts as only this many
+ * ticks. All replicas stall on the same large entry, and would otherwise use up their election
+ * timeouts while the leader can't send either.
  */
 const STALL_TICKS = 2;
 
@@ -51,7 +52,10 @@ export interface TickerOptions {
 
 export class Ticker {
   readonly #options: TickerOptions;
-  /** Less than half an election timeout, because a stalled node catches up on as many ticks. */
+  /**
+   * The longest sleep, in ticks. It is less than half an election timeout, because a node runs all
+   * ticks of its sleep at once when it wakes, even if it has stalled meanwhile.
+   */
   readonly #sleepTicksMax: number;
   #lastTickMs: number;
   /** For how many ticks the timer was set. */
