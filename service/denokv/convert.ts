@@ -1,6 +1,7 @@
 /**
- * Decodes and validates the requests of KV Connect, and converts between its messages and the types
- * of the store. Clients don't retry after any of the statuses here.
+ * Decodes and validates the requests of KV Connect, the protocol of Deno KV (`kv_connect.ts`), and
+ * converts between its messages and the types of the store. Clients don't retry after any of the
+ * statuses here.
  *
  * @module
  */
@@ -56,6 +57,7 @@ export interface DataCall extends Scope {
   readonly service: KeyValueService;
   /** The user whose permissions apply to the request. */
   readonly caller: Caller;
+  /** The client's call, which tells whether the client has cancelled the request. */
   readonly reader: CallHandle;
   /**
    * Reports a bug or damaged data that was found after the response had begun, when it is too late

@@ -49,8 +49,9 @@ export function accessOf(
   { caller, database: name, isInCatalogue }: TokenUser,
   { config, router }: Pick<ApiOptions, "config" | "router">,
 ): KvConnectAccess {
-  // Include the id of the Raft group, which is never reused. So a database that is deleted and
-  // created again gets a new UUID.
+  // `isInCatalogue` is true if the entries have a dkv database of their own, and false if they are
+  // in `default`. Include the id of the Raft group, which is never reused. So a database that is
+  // deleted and created again gets a new UUID.
   const group = isInCatalogue ? [router.groupOf(name)] : [];
   const id = databaseId(config.cluster, name, ...group);
   return { name, id, home: isInCatalogue ? name : DEFAULT, caller };

@@ -228,7 +228,8 @@ export class KvConnect {
       }
       const target = findTarget();
       if (target) {
-        // The other node counts the request, because the response has no field for the code.
+        // The other node counts the request for the metrics, because its response has no field from
+        // which this node could learn dkv's error code.
         return await proxy.forward(request, { ...target, body, reader });
       }
       const response = await handler(body, {
