@@ -153,6 +153,7 @@ const AUTH: EtcdHandlers<Omit<Methods, "Authenticate">> = {
     const users = await admin.users({ type: "readRole", role }, options);
     const perm = users.permissionsOf(role);
     if (perm === null) throw new EtcdError("ROLE_NOT_FOUND");
+    // etcd's API can't name a database, so it shows only the permissions in `default`.
     const own = perm.filter(({ database }) => database === undefined);
     return { perm: own.map(fromPermission) };
   },

@@ -3,7 +3,7 @@
  * and its members.
  *
  * Each group of each cluster has a cluster id of its own, because groups have their own terms, and
- * Patroni rejects a term that goes back under the same id.
+ * Patroni, a client that manages PostgreSQL, rejects a term that goes back under the same id.
  *
  * @module
  */

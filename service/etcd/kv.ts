@@ -1,5 +1,7 @@
 /**
- * etcd's `KV` service.
+ * etcd's `KV` service: ranges, puts, deletes, transactions and compactions. `convert.ts` turns the
+ * requests into operations of the store. A response that may be large is first measured (its
+ * _layout_), and then encoded in pieces while it is sent (`large_responses.ts`).
  *
  * @module
  */
@@ -95,6 +97,7 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
   },
 
   async Compact({ revision, physical }, { service, admin }, options) {
+    // Such a revision never reaches `maintenance.compact`, so the permission is checked here.
     if (revision <= 0) await admin.administer("compact the history", options);
     // etcd accepts revision 0 as long as nothing has been compacted.
     const { compactRevision } = service.status;

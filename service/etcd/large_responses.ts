@@ -129,6 +129,8 @@ function* responseOf(
   header: etcd.ResponseHeader,
   context: ResultContext,
 ): Steps<Parts> {
+  // A command may defer its reads: its result then has a query instead of the entries, and this
+  // node runs that query.
   const selection = result.deferred &&
     (yield* context.ranges.select(result.deferred, keyValueBytes));
   const entries = (known: Entries, encodePage: typeof rangePage) =>

@@ -1,10 +1,12 @@
 /**
- * Refuses an `Unlock` that may have waited in the sockets of this node while the node was frozen.
+ * Refuses an `Unlock` that may have waited in the sockets of this node while the node was frozen:
+ * its process didn't run at all (`base/freezes.ts`). The _thaw_ is the end of a freeze.
  *
  * The request names only a key, which is the same each time that a lease takes the lock. During the
  * freeze, the client may have given the request up and taken the lock again through another node.
- * The node can't tell, because a proxy may never pass the cancellation on. A client that still
- * wants to unlock gets the error, and can repeat its request.
+ * The late request would then release that new lock. The node can't tell, because a proxy may never
+ * pass the cancellation on. A client that still wants to unlock gets the error, and can repeat its
+ * request.
  *
  * No node can recognize an `Unlock` that was delayed on its way, and whose cancellation was lost.
  *

@@ -175,7 +175,8 @@ async function* leadersOf(
 
 /**
  * If the error means that the replica has left this node or has a detour, passes the call on to
- * another node, and resolves with true when the call is over.
+ * another node, and resolves with true when the call is over. A _detour_ is another node that
+ * reaches the leader while this replica doesn't (`cluster/group/detours.ts`).
  */
 async function followReplica(
   error: unknown,
@@ -258,7 +259,8 @@ async function persist<T>(
 
 /** True if a waiting call doesn't fail after this error, but pauses and tries again. */
 function isTransient(error: unknown): boolean {
-  // The call can't move to another node, so its client must learn that this node stops.
+  // No further attempt on this node can succeed. If the call can't move to another node, its client
+  // must learn that this node stops.
   if (hasCode(error, "SHUTTING_DOWN")) return false;
   return hasClass(error, "unavailable", "busy", "timeout") ||
     hasCode(error, "OUTCOME_UNKNOWN", "REVISION_COMPACTED");

@@ -8,10 +8,11 @@
  *                        second pass:  part, part, part ──▶ one response, sent in pieces
  * ```
  *
- * Without `fragment`, etcd guarantees that a response has whole revisions, and clients resume after
- * the revision of their last event. While a revision is partly sent, all other responses of the
- * stream wait: the pieces form one gRPC message, and etcd's client for Go 3.5 drops a response of
- * another watch that arrives between two fragments.
+ * With the option `fragment` of a watch, a client accepts a revision in several responses. Without
+ * that option, etcd guarantees that a response has whole revisions, and clients resume after the
+ * revision of their last event. While a revision is partly sent, all other responses of the stream
+ * wait: the pieces form one gRPC message, and etcd's client for Go 3.5 drops a response of another
+ * watch that arrives between two fragments.
  *
  * @module
  */
