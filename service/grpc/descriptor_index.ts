@@ -1,5 +1,6 @@
 /**
- * Finds descriptors, which are compiled `.proto` files, by the names in them.
+ * Finds descriptors, which are compiled `.proto` files, by the names in them. The reflection
+ * service (`reflection.ts`) answers its requests from this index.
  *
  * @module
  */

@@ -1,5 +1,6 @@
 /**
- * The streams of the service `Queues`. The store chooses the messages of a listener
+ * The streams of the service `Queues`: `Listen` sends a listener its messages, and `WatchMessage`
+ * follows one message until its job ends. The store chooses the messages of a listener
  * (`store/queues/listeners.ts`). So a stream only reads what its replica has applied, on any node,
  * and losing the stream loses nothing.
  *
@@ -41,13 +42,18 @@ export interface QueueCall {
 export function messagesBytes(messages: readonly api.QueueMessage[]): number {
   let bytes = 0;
   for (const message of messages) {
-    // A value that a request has cut keeps the whole value in memory.
+    // If a request has asked for only the beginning of a value, that part still keeps the whole
+    // value in memory.
     bytes += sizeOf(message) + message.valueBytes - message.value.length;
   }
   return bytes;
 }
 
-/** Serves a call of `Listen`. The first response has no messages. */
+/**
+ * Serves a call of `Listen`. The first response has no messages. The field `exhausted` of a
+ * response is set while the shard has more messages than the listener has capacity for
+ * (`ListenResponse` in kvstore.proto).
+ */
 export async function* listen(
   target: QueueCall,
   request: api.ListenRequest,
@@ -174,7 +180,8 @@ export async function* watchMessage(
     return { messages: [{ ...message, value }], hasSameValue };
   }
 
-  // An end that has come is sent even if the shard has split, or the node was cut off, since then.
+  // The _end_ is the message as it was when it completed or died, which `messageWaiters` keeps. It
+  // is sent even if the shard has split since then, or the node was cut off.
   while (!isOver) {
     const hasNews = await changes.next().catch((error) => {
       if (messageWaiters.endFor(waiter) === undefined) throw error;
@@ -184,7 +191,7 @@ export async function* watchMessage(
     const { messages, progress, hasSameValue = false, isEarly } = await changes
       .read(readNews);
     if (isEarly) {
-      // The gate waits for the end of the transaction.
+      // A transaction has paused between its changes of queues. `admit` waits until it has ended.
       await service.admit(readQueue(queue), call);
       changes.wake();
       continue;
@@ -231,9 +238,9 @@ class QueueChanges implements Disposable {
   }
 
   /**
-   * Watches one of the queue's keys, given without the queue's base. Each stream needs a watch: the
-   * watch ends the stream if the user loses the permission, if the replica stops or is cut off, or
-   * if the shard splits.
+   * Watches one of the queue's keys, given without the prefix (the base) that all its keys share.
+   * Each stream needs a watch: the watch ends the stream if the user loses the permission, if the
+   * replica stops or is cut off, or if the shard splits.
    */
   watch(key: Key, onChange: () => void): void {
     const { service, queue, call } = this.#target;

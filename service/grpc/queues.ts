@@ -1,5 +1,6 @@
 /**
- * The handlers of the service `Queues` of `proto/kvstore.proto`. Its streams are in
+ * The handlers of the gRPC service `Queues`, which lists and reads queues and their messages.
+ * `proto/kvstore.proto` describes each method. The streams of the service are in
  * `queue_streams.ts`.
  *
  * @module
@@ -50,6 +51,8 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
         const queues: api.QueueStatus[] = [];
         let bytes = 0;
         for (let { start } = request;;) {
+          // The status of a declaration adds up the queues of its tenants, which takes several
+          // steps.
           while (!views.queues.advanceGroups()) yield;
           // Each step searches anew, because a snapshot may have replaced the store meanwhile.
           const [queue] = namesFor({ ...request, start }, views);
