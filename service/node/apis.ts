@@ -96,7 +96,10 @@ export class Apis {
     this.denoKv = new KvConnect(context);
   }
 
-  /** The node to which a call must be passed on; null if this node handles the call itself. */
+  /**
+   * The node to which a call must be passed on; null if this node handles the call itself. The
+   * call's `hop` is null if it comes straight from its client, and not through another node.
+   */
   proxyTo(call: ProxiedCall): ProxyTarget | null {
     const { path, credentials, database = DEFAULT, hop, nodeId } = call;
     const { admin, router } = this.services;
@@ -117,7 +120,8 @@ export class Apis {
     // This node refuses a call without a login itself. Passed on, such calls would use up the
     // limited room for proxied calls, which other clients need.
     if (target === null || admin.isUnauthenticated(credentials)) return null;
-    // The other node can't know that a call has waited in this node.
+    // An `Unlock` may have waited in the sockets of this node during a freeze, and the other node
+    // can't know that. So this node refuses such a call (`../etcd/late_unlock.ts`).
     if (path === UNLOCK_PATH) {
       refuseLateUnlock({ receivedMs: call.receivedMs ?? performance.now() });
     }

@@ -225,7 +225,8 @@ export class Ports {
     if (host === null) metrics.writeWaiting(text);
     else {
       const { connections, limits } = this.server;
-      // Without authentication, anybody may count the data. That must not include web pages.
+      // Without authentication, anybody may see how much data the databases have. That must not
+      // include a web page that has pointed its own host name at this node.
       const mayBePage = !hasKnownHost && credentials.user === null &&
         !this.apis?.services.admin.authentication.isEnabled;
       const admin = this.#isHttpUnprotected || mayBePage
