@@ -83,7 +83,10 @@ function beyondBudget(code: ErrorCode, reason: string): ErrorResult {
 
 /** The budget of the command that the store is applying. */
 export class CommandBudget {
-  /** The sum of all calls of {@linkcode reserveCopy}. Differences are equal on all replicas. */
+  /**
+   * The sum of all calls of {@linkcode reserveCopy} since this object was created. Only its growth
+   * between two commands is equal on all replicas.
+   */
   copiedBytes = 0;
   readonly #store: CommandBudgetNeeds;
   #work = 0;
@@ -122,7 +125,9 @@ export class CommandBudget {
     return this.#refusal;
   }
 
-  /** Counts work that the command does now. Also true if the command must stop. */
+  /**
+   * Counts work that the command does now. True if the step is over, or if the command must stop.
+   */
   readonly meter: Meter = (work) => {
     this.reserve(work);
     return this.#store.stepBudget.meter(work) || this.#refusal !== null;

@@ -4,8 +4,9 @@
  * result.
  *
  * A command pauses after 500 units of work (`base/resources/work.ts`). Small commands share a step
- * of up to 5,500 units, because a pause costs more than they do. Dividing a command into several
- * entries instead would show parts of a revision, and couldn't be part of a transaction.
+ * of up to 5,500 units, because a pause costs more than they do. If a large command were divided
+ * into several log entries instead, readers would see parts of a revision, and the command couldn't
+ * be part of a transaction.
  *
  * During a pause, reads and watches see the revision before the command. Snapshots, the start of a
  * backup and SQLite's commits wait for the end of the entry: a crash discards all its steps, and
