@@ -44,7 +44,7 @@ export class ExpiredKeys {
     return expiryOf(record) <= this.untilMs;
   }
 
-  /** The record of a key that exists and hasn't expired. */
+  /** The newest version of a key that exists and hasn't expired. */
   findAlive(key: Key): KeyVersion | undefined {
     const record = this.#store.mvcc.find(key);
     return record && this.has(record) ? undefined : record;

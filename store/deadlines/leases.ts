@@ -1,8 +1,8 @@
 /**
  * Leases. A lease ends unless its client keeps it alive, and the keys that are attached to it are
  * then deleted. This module keeps the deadlines, in log time. The key index has the keys of each
- * lease, and `store/deletes/expiry.ts` deletes them. From its deadline on, a lease takes no renewal
- * and no key.
+ * lease, and `store/deletes/expiry.ts` deletes them. From its deadline on, a lease can neither be
+ * kept alive nor get new keys.
  *
  * In a sharded database, a lease is bound to one shard key, so that no split separates its keys:
  * to the shard key that its grant names, or else to the shard key of its first key.

@@ -4,9 +4,9 @@
  * would store the value again, and would fail the transactions of other clients that compare the
  * key's revision.
  *
- * Instead, the key index stores the new deadline, and backups get it as the row of a lease. It
- * stays until a compaction removes the version, because a revert to the version needs its last
- * deadline.
+ * Instead, the key index stores the new deadline, and backups get it as the row of a lease. The new
+ * deadline stays until a compaction removes the version, because a revert to the version needs its
+ * last deadline.
  *
  * @module
  */
