@@ -1,7 +1,7 @@
 /**
  * Discards old versions in two stages. A command in the log raises the compact revision, which
  * makes the older revisions unreadable on all replicas at once. Each replica then removes the
- * versions from its index and its disk in small steps, whenever it has time.
+ * versions from its key index and its disk in small steps, whenever it has time.
  *
  * @module
  */
@@ -49,7 +49,7 @@ export class Compactor {
   readonly #ownership: CompactorNeeds["ownership"];
   /** The positions that the current removal has yet to take; null before its first step. */
   #positions: Iterator<number | null, undefined> | null = null;
-  /** The positions that it has taken, and whose rows are still on the disk. */
+  /** The positions that the removal has taken, and whose rows are still on the disk. */
   #taken: number[] = [];
 
   constructor(store: CompactorNeeds) {
@@ -89,9 +89,10 @@ export class Compactor {
   }
 
   /**
-   * Lets later compactions remove even the names of the keys that were deleted below a prefix. That
-   * may take a revision without changes, because the deletes of the newest revision are never
-   * removed.
+   * Lets later compactions remove even the names of the keys that were deleted below a prefix, as
+   * the erase of a tenant needs. The summary in `store/versions/removed_deletes.ts` would otherwise
+   * keep some of these names. If the newest revision has changed such a key, the store also moves
+   * on to a revision without changes, because the deletes of the newest revision are never removed.
    */
   releaseNames(prefix: Key): void {
     const state = this.#state;
@@ -118,10 +119,10 @@ export class Compactor {
    *   kept           k: put 9                                   j: delete 7
    * ```
    *
-   * The index first forgets the replaced versions. The rows are then removed in the order of their
-   * positions, for two reasons. The disk stores consecutive rows in blocks, and must rewrite a
-   * block to remove some of its rows. And if a delete were removed before the older versions of its
-   * key, a backup in between would bring the key back.
+   * The key index first forgets the replaced versions. The rows are then removed in the order of
+   * their positions, for two reasons. The disk stores consecutive rows in blocks, and must rewrite
+   * a block to remove some of its rows. And if a delete were removed before the older versions of
+   * its key, a backup in between would bring the key back.
    *
    * `pinnedRevision` is the oldest revision that an unfinished read uses. The rows that it needs
    * are kept.
@@ -135,7 +136,7 @@ export class Compactor {
       state.physicalRevision = wanted;
       this.#index.forgetReplaced(wanted);
     }
-    // A removal writes to the index, too: it deletes the renewals of the removed versions.
+    // A removal writes to the key index, too: it deletes the renewals of the removed versions.
     if (this.#index.mergeIfBehind()) return true;
     const hasMore = this.#takePositions(rowsMax);
     this.#removeTaken();

@@ -1,7 +1,8 @@
 /**
- * One batch of a large delete, an erase, or the trimming after a split. Deleting a record also
- * parses its value, and deletes its index entries, so the number of keys alone says little about
- * how long other writes wait.
+ * Deletes one batch of keys, for a large delete, the erase of a tenant, or the trimming after a
+ * split. Deleting a record also parses its value, and deletes its index entries, so the number of
+ * keys alone says little about how long other writes wait. A batch therefore also counts index
+ * entries and bytes.
  *
  * @module
  */

@@ -29,7 +29,10 @@ export function deletedBytesOf(key: Key): number {
   return KEY_WEIGHT * (key.length + ENTRY_OVERHEAD_BYTES);
 }
 
-/** The further room on disk for the delete of a key with a TTL, which two lists have. */
+/**
+ * The further disk space for the delete of a key with a TTL. The key index lists such a key by its
+ * deadline, and a second time by the minute of its deadline (`store/key_index/expiry_minutes.ts`).
+ */
 export function expiryRoomOf({ key, lease }: KeyVersion): number {
   return isDeadline(lease) ? key.length : 0;
 }
@@ -64,7 +67,8 @@ export function* reserveDelete(
     budget.reserveDeleteRoom(doubt);
     if (isUnindexable(tuples)) continue;
     const bytes = entriesBytes(key, tuples);
-    // With the doubt on top, a record with the most entries could never be deleted.
+    // A doubt counts only for a record without entries. If both counted, a record with the most
+    // entries could never be deleted.
     budget.reserveBytes(bytes || doubt);
     budget.reserveDeleteRoom(bytes);
     budget.reserve(tuples.length * WORK.row + bytes * WORK.writtenByte);

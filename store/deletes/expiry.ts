@@ -10,21 +10,22 @@
  * | before another command  | the expired keys of its footprint                                |
  * | after writes with a TTL | twice their work, so that these writes can't enlarge the backlog |
  *
- * If each entry took a batch of the backlog, a write would wait for as many batches as there are
- * entries in flight.
+ * The backlog is the expired keys that one batch couldn't take. If each log entry took a batch of
+ * the backlog, a write would wait for as many batches as there are entries in flight.
  *
  * Millions of keys can be due at midnight, or after an outage. Deleting them all before the next
- * command would stop their shard, and could need more room than the disk has. The client's
- * transactions, lists and watches pass the time of their first read on with its revision. The
- * batches have this price:
+ * command would stop their shard, and could need more room than the disk has. A client's
+ * transaction, list or watch sends the time of its first read with its later reads of that revision
+ * (`hiddenUntilMs`), so that all these reads hide the same keys. The batches have this price:
  *
  * - Until its delete, an expired key counts for quotas, watchers don't learn of the expiry, and
  *   `diff` and a read that names a revision see the key.
- * - A list passes the hidden keys of its range. A count also passes the keys that expire later in
- *   the current minute, and looks at each record of an index that has an expired record.
+ * - A list has to step over the hidden keys of its range. A count also steps over the keys that
+ *   expire later in the current minute, and looks at each record of an index that has an expired
+ *   record.
  * - A command whose expired keys exceed one batch waits on its node until the whole backlog is
- *   gone. For a query, that takes over 2,000 records. If the clocks are set back during a backlog,
- *   writes with short TTLs wait, too.
+ *   gone. For a query, that happens only with over 2,000 records. If the clocks are set back during
+ *   a backlog, writes with short TTLs wait, too.
  * - The keys of a lease aren't hidden: as in etcd, reads find them until their turn has come.
  *
  * @module
