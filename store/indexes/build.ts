@@ -175,7 +175,8 @@ export function* nextRecords(
 
 /**
  * Returns the tuples of a record's entries, or the error with which the index refuses the record.
- * An inherited index notes a flaw instead of an error. Null if an expired record is in the way.
+ * An index for all tenants notes a flaw (`flaws.ts`) instead of an error. Null if an expired record
+ * is in the way.
  */
 function* checkRecord(
   index: ActiveIndex,

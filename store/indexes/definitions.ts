@@ -62,7 +62,8 @@ export class Definitions {
   /** The indexes that are being built, each with the revision of its last step. */
   readonly #building = new Map<Key, number>();
   /**
-   * The ready indexes that lack some of their doubts, each with the revision of its last change.
+   * The ready indexes that lack some of their doubts (`doubt_tracking.ts`), each with the revision
+   * of its last change.
    */
   readonly #untracked = new Map<Key, number>();
   /** Made from `#active` when it is needed; null after a change. */
@@ -141,6 +142,7 @@ export class Definitions {
     return [...this.#stored.keys()].sort().map((key) => this.#stored.get(key)!);
   }
 
+  /** The indexes that are ready or are being built, and so must follow each write. */
   active(): ActiveIndex[] {
     // The order decides which of two errors a write gets, so it must not depend on whether this
     // replica has loaded the definitions from its disk, or has seen them being created.
@@ -171,7 +173,10 @@ export class Definitions {
     return hasEntries(this.withId(index.id)!, record);
   }
 
-  /** The key of the doubt that a stored record of a `kind` has in an index; null if it has none. */
+  /**
+   * The key of the doubt that a stored record has in an index; null if it has none. `doubts.ts`
+   * explains the `kind` of a record.
+   */
   doubtOf(
     index: ActiveIndex,
     record: KeyVersion,

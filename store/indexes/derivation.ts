@@ -5,15 +5,17 @@
  *
  * Unlike a build, a derivation parses each record once for all its indexes, and checks nothing,
  * because the definitions and flaws (`flaws.ts`) among the rows already say what the checks have
- * found. It reads the records in the order of their rows. In the order of their keys, each would
- * read a block.
+ * found. It reads the records in the order of their rows. In the order of their keys, it would read
+ * a whole block of rows from the disk for each record.
  *
- * An entry has no row, and no backup has it: its row would take much of the file, and no query or
- * watch needs it. A restore to a moment and a rescue would need the derivation anyway. One rule
- * tells which entries exist (`definitions.ts`). A record has all its entries if the index is ready,
- * if the build has passed the record, or if the record was written after the build began.
- * Otherwise, it has none. So writes and builds look up no entry, except to check a unique value.
- * No index follows a foreign record, and trimming deletes the entries of foreign tenants by ranges.
+ * Entries must be derived because they have no rows, and are in no backup. Such rows would take
+ * much of the file, and no query or watch needs them. A restore to a point in time and a rescue
+ * would need the derivation anyway.
+ *
+ * One rule tells which entries exist (`definitions.ts`). A record has all its entries if the index
+ * is ready, if the build has passed the record, or if the record was written after the build began.
+ * Otherwise, it has none. So writes and builds look up no entry, except to check a unique value. No
+ * index follows a foreign record, and trimming deletes the entries of foreign tenants by ranges.
  *
  * The entries of a dropped index can't be derived. So a rescue during their delete can't promise
  * the same revisions for the last writes, and says so.

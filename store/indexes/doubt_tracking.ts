@@ -2,7 +2,11 @@
  * Makes a ready index track more doubts (`doubts.ts`): for the first time if the index is older
  * than cluster version 15, and again whenever a client has more upgrades than the index tracks.
  * Like a build, that takes steps of bounded size, which the leader proposes. The index answers
- * meanwhile.
+ * queries meanwhile.
+ *
+ * An "upgrade" is a client's function that converts a record from one version of its schema to the
+ * next. A "mark" stores up to which revision a client has checked the records of older versions
+ * (`index_check.ts`).
  *
  * @module
  */
@@ -92,8 +96,8 @@ export class DoubtTracking {
   }
 
   /**
-   * Two releases of a program may store marks at the same time. A proved mark wins, then the mark
-   * with more upgrades, and then the mark with the later revision.
+   * Two releases of a program may store marks at the same time. A mark that holds for every schema
+   * (`isProved`) wins, then the mark with more upgrades, and then the mark with the later revision.
    */
   #saveMark(
     found: FoundIndex,

@@ -1,7 +1,7 @@
 /**
  * A "flaw" marks old records that a declaration for all tenants would have refused: duplicates, or
- * a record that can't be indexed. The build notes the flaw and goes on. Otherwise, one tenant could
- * keep the index from all others.
+ * a record that can't be indexed. The build notes the flaw and goes on. Otherwise, the records of
+ * one tenant could make the index fail for all tenants.
  *
  * A tenant's index counts as failed while the tenant has a flaw. The write that repairs or deletes
  * the records also deletes the flaw, so no build is ever repeated. Until then, the records can be

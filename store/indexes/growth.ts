@@ -200,7 +200,10 @@ class Predictor {
     return { ...step, added: step.added + 1, net: step.net + 1 };
   }
 
-  /** A note of more upgrades makes the first step of a search for doubts (`doubt_tracking.ts`). */
+  /**
+   * The command `noteCheck` with more upgrades makes the first step of a search for doubts
+   * (`doubt_tracking.ts`).
+   */
   *#ofNote(index: Index, upgrades: number): Steps<Growth> {
     const stored = this.#definitions.get(index);
     if (stored?.state !== "ready") return NO_GROWTH;

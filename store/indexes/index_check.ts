@@ -2,9 +2,13 @@
  * Decides which doubtful records (`doubts.ts`) a client still has to check. A request says what its
  * client has checked, as an `IndexCheck` (`proto/kvstore.proto`).
  *
- * An upgrade has a number and never changes, so what the upgrades alone prove about the older
- * versions holds for all clients. The store keeps that proof as a "mark", for each index and
- * tenant. A schema has no identity, so each process checks the gaps itself.
+ * An upgrade, which converts a record to the next version of its schema, has a number and never
+ * changes. So if one client finds that the upgrades leave the entries of all older records as they
+ * are, that holds for all clients. The store keeps the revision of that check as a "mark", for each
+ * index and tenant. The store can't tell whether two clients have the same schema, and so the same
+ * defaults, so each process checks the records with gaps itself.
+ *
+ * A record's "kind" is a text with its version and its gaps (`proto/formats/index_doubt.ts`).
  *
  * @module
  */
@@ -72,7 +76,10 @@ export class CheckedRecords {
     return Math.max(this.revision, this.#markRevision ??= this.#readMark());
   }
 
-  /** The doubts after the checked run with which `doubt` begins; null if `doubt` is unchecked. */
+  /**
+   * The range of the doubts that are left after `doubt` and all further checked doubts of its kind;
+   * null if `doubt` is unchecked.
+   */
   rangeAfterChecked(doubt: Key): Range | null {
     const { kind, modRevision } = parseDoubt(doubt, this.#place);
     const checked = this.revisionFor(kind);

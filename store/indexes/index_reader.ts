@@ -132,7 +132,7 @@ export class IndexReader {
     return { ...info, progress: Math.floor(100 * done / (all + 1)) };
   }
 
-  /** After its build, an index with a flaw counts as failed. */
+  /** After its build, an index with a flaw (`flaws.ts`) counts as failed. */
   #withFlaws(found: FoundIndex, revision: number): FoundIndex {
     const keys = { mvcc: this.#mvcc, revision };
     if (stateOf(found, keys) === found.state) return found;

@@ -1,6 +1,7 @@
 /**
- * Puts and deletes the keys of secondary indexes (`layout.ts`). Unlike `Keys`, it makes no events:
- * nobody can watch these keys, and they have neither leases nor deadlines.
+ * Puts and deletes the keys of secondary indexes (`layout.ts`). Unlike `Keys` (`store/keys.ts`), it
+ * makes no events for watchers: nobody can watch these keys, and they have neither leases nor
+ * deadlines.
  *
  * @module
  */
@@ -52,7 +53,7 @@ export class IndexWriter {
     this.#changeEntry(key, { exists: false, revision });
   }
 
-  /** Deletes entries and flaws that a walk has found. */
+  /** Deletes entries, and keys with rows such as flaws (`flaws.ts`), that the caller has found. */
   *deleteFound(records: readonly KeyVersion[], revision: number): Steps<void> {
     for (const record of records) {
       if (this.#stepBudget.meter(0)) yield;

@@ -409,8 +409,9 @@ export class IndexLifecycle implements IndexWork {
   }
 
   /**
-   * Deletes one step's share of the found records. A bare key counts towards the step, but stays.
-   * Returns the first key that the step hasn't reached; null if there is none.
+   * Deletes one step's share of the found keys. An item that is only a string counts towards the
+   * step, but isn't deleted. Returns the first key that the step hasn't reached; null if there is
+   * none.
    */
   *#deleteSome(
     found: Iterable<KeyVersion | Key>,

@@ -1,6 +1,7 @@
 /**
- * The doubts (`doubts.ts`) in a write: a changed record gets the doubt of its new version, and a
- * write that relies on a unique index is refused while its client has doubtful records to check.
+ * Handles the doubts (`doubts.ts`) of a write, for `upkeep.ts`: a changed record gets the doubt of
+ * its new version, and a write that relies on a unique index is refused while its client has
+ * doubtful records to check.
  *
  * @module
  */
@@ -29,7 +30,10 @@ export interface WriteDoubtsNeeds {
   readonly state: Pick<StoreState, "restore">;
 }
 
-/** The kinds of a record before and after its change; null where the record isn't doubtful. */
+/**
+ * The kinds (`doubts.ts`) of a record before and after its change; null where the record isn't
+ * doubtful.
+ */
 interface KindChange {
   readonly key: Key;
   readonly old: KeyVersion | undefined;
