@@ -1,7 +1,8 @@
 /**
  * A `delete` with `batch` deletes the first keys of a range, and says where the next batch begins.
- * The client repeats it, so the store keeps no state between two batches. Later batches skip only
- * the keys that were created after the first batch, so an update doesn't save a key.
+ * The client repeats it, so the store keeps no state between two batches. Later batches skip the
+ * keys that were created after the first batch. A key that was only updated since then is still
+ * deleted.
  *
  * @module
  */

@@ -3,7 +3,8 @@
  * needs no cursor: a deleted record takes all its entries along, so the next call begins with the
  * records that are left, wherever they have moved in the index.
  *
- * A collection first reads the matches, to see that its schema agrees, and names them in `only`.
+ * A client's collection first reads the matches, to see that its schema agrees, and names them in
+ * the request's field `only`. The command then skips each of these records that has changed since.
  *
  * @module
  */

@@ -1,10 +1,10 @@
 /**
  * `eraseTenant` deletes a bounded part of everything that a tenant has. It has no cursor: each step
- * begins with the first kind of state again. So the last step also finds what was added meanwhile,
- * such as the settings of a queue, and leaves the tenant empty.
+ * begins again with the first kind of state (`store/state_kind.ts`). So the last step also finds
+ * what was added meanwhile, such as the settings of a queue, and leaves the tenant empty.
  *
- * The first step also closes the name (`store/deletes/closed_tenants.ts`), and `reopenTenant` opens
- * the name.
+ * The first step also closes the tenant's name, so that the tenant takes no new keys or jobs
+ * (`store/deletes/closed_tenants.ts`). `reopenTenant` opens the name again.
  *
  * An erase ends with a revision that changes no data, so that even an idle shard can compact its
  * last deletes.

@@ -154,8 +154,8 @@ function onlySetsExpiry(request: ModifyRequest): boolean {
 }
 
 /**
- * True if a key, whose record has `lease`, has a TTL, and a write gives the key the same or a later
- * deadline. Such a renewal needs no new version (`store/deadlines/renewals.ts`). An earlier
+ * True if a key, whose newest version has `lease`, has a TTL, and a write gives the key the same or
+ * a later deadline. Such a renewal needs no new version (`store/deadlines/renewals.ts`). An earlier
  * deadline does: it deletes data sooner, so watches must report it, and a revert must be able to
  * undo it.
  */

@@ -1,6 +1,7 @@
 /**
  * Runs a transaction that only reads, in steps and without a log entry. All steps read the same
- * view, so the transaction gets the result that it would get in the log at the view's revision.
+ * view (`store/reads/view.ts`), so the transaction gets the result that it would get in the log at
+ * the view's revision.
  *
  * @module
  */

@@ -1,7 +1,8 @@
 /**
- * `refuse` makes a node's refusal the stored result of a write (`store/sessions/sessions.ts`). If a
- * copy of the write was applied before, the command gets that copy's result. Otherwise, every later
- * copy gets the refusal. Only nodes send it: see `service/refusals.ts`.
+ * `refuse` makes a node's refusal the stored result of a write (`store/sessions/sessions.ts`). A
+ * "copy" of the write is any attempt with its write id. If a copy was applied before, the command
+ * gets that copy's result. Otherwise, every later copy gets the refusal. Only nodes send it: see
+ * `service/refusals.ts`.
  *
  * @module
  */

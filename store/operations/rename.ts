@@ -37,8 +37,8 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     const value = execution.readValue(record);
     if (isErrorResult(value)) return value;
     const write = { key: to, value, lease: record.lease };
-    // `spend` counts the copied value against the transaction's limit of bytes. Without it, one
-    // small transaction could make every replica copy hundreds of large values.
+    // `chargeBytes` counts the copied value against the transaction's limit of bytes. Without it,
+    // one small transaction could make every replica copy hundreds of large values.
     const error = execution.announcePut(write) ??
       execution.chargeBytes(value.length);
     if (error !== null) return error;

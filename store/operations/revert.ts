@@ -2,6 +2,10 @@
  * `revert` sets keys back to earlier values. It runs like a transaction, but its keys may have
  * different shard keys, because each key is reverted independently of the others.
  *
+ * The command brings that transaction along. It changes each key only if the key's comparison
+ * holds, and the store makes that comparison false for a key that was written after `toRevision`.
+ * Such a key is "spared".
+ *
  * @module
  */
 

@@ -1,6 +1,6 @@
 /**
- * `split` gives the upper part of a shard's range to a new shard, and `trimShard` deletes what a
- * shard no longer owns.
+ * `split` gives the upper part of a shard's range to a new shard, and `trimShard` deletes a part of
+ * what a shard no longer owns. `store/splits/` does the work of both.
  *
  * @module
  */
