@@ -2,6 +2,9 @@
  * The ready messages from which one hand-out chooses (`hand_out.ts`): the messages of one queue, or
  * the messages of all tenants of a declaration (`tenant_backlog.ts`).
  *
+ * A _suspect_ is a message that may be what crashes its listeners, and so waits to run alone on a
+ * listener that holds no other message.
+ *
  * @module
  */
 
@@ -27,7 +30,7 @@ export interface Backlog {
   skipSuspects(wait: SuspectWait): void;
 }
 
-/** The ready messages of one queue, in the order of their priorities and turns. */
+/** The ready messages of one queue, in the order of their priorities and turns (`head.ts`). */
 export class QueueBacklog implements Backlog {
   readonly size: number;
   readonly hasSuspects: boolean;

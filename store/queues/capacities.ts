@@ -1,8 +1,8 @@
 /**
  * The capacities of a declaration's listeners. A listener for all tenants divides its handlers
- * among the shards (`client/queues/credits.ts`), and tells each shard how many messages it wants.
- * The shard tells the listener when that capacity is "exhausted": more credits would bring more
- * messages.
+ * among the shards (`client/queues/credits.ts`), and tells each shard its "capacity" there: how
+ * many messages it wants to hold at once, as a number of "credits". The shard tells the listener
+ * when that capacity is "exhausted": more credits would bring more messages.
  *
  * A capacity can change with every job. So it is a part of the declaration's `QueueState`. In the
  * listener's key, each change would take a revision, and leave history.
@@ -22,8 +22,9 @@ import type { StoredQueueSettings } from "./settings.ts";
 import { TOPIC, type Topics } from "./topics.ts";
 
 /**
- * The search for a message passes at most this many tenants that have only suspects. Beyond them, a
- * capacity counts as exhausted, which at worst draws a free handler to this shard in vain.
+ * The search for a message passes at most this many tenants that have only suspects
+ * (`hand_out.ts`). Beyond them, a capacity counts as exhausted, which at worst draws a free handler
+ * to this shard in vain.
  */
 const SUSPECT_TENANTS_MAX = 100;
 

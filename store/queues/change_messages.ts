@@ -1,6 +1,7 @@
 /**
- * Chooses the messages that a request cancels, promotes, drops, retries or clears: one message,
- * or one page of the messages that existed when the client began.
+ * Chooses the messages that a request cancels, promotes, drops, retries or clears: one message, or
+ * one page of the messages that existed when the client began. `ChangeMessagesRequest` in
+ * `proto/kvstore.proto` explains these actions, and `messages.ts` the states of a message.
  *
  * @module
  */
@@ -110,7 +111,8 @@ function choosePage(
         const beginsAgain = isClear && heads.length > 0;
         return { heads, next: beginsAgain ? "0" : at + queue.cursorOf(head) };
       }
-      // A message gets its number at the enqueue, and a dead message got its turn when it died.
+      // `allThrough` is the store's sequence when the client began. From that sequence, a message
+      // gets its `number` at the enqueue, and a dead message got its `turn` when it died.
       const since = state === "dead" && !isClear ? head.turn : head.number;
       if (since > allThrough) continue;
       heads.push(head);

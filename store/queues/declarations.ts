@@ -98,8 +98,9 @@ export class Declarations {
   }
 
   /**
-   * Decides whether a tenant's queue waits in line, or for its rate limit. Call it after the
-   * queue's own listeners were served in the Raft term `term`, and then save the queue's state.
+   * Decides whether a tenant's queue waits in line for the declaration's listeners
+   * (`tenant_lines.ts`), or waits for its rate limit. Call it after the queue's own listeners were
+   * served in the Raft term `term`, and then save the queue's state.
    */
   lineUp(queue: QueueIndex, term: number): void {
     const { state } = queue;

@@ -1,13 +1,14 @@
 /**
  * Decides which ready messages go to which listeners at the end of a log entry. Messages go in the
- * order of their priorities and turns, each to the listener that holds the fewest. Free handlers
- * are served before any listener prefetches. A paused queue hands out nothing, and a queue with a
- * rate limit no more than that allows (`rate_window.ts`).
+ * order of their priorities, and then of their turns (`head.ts`), each to the listener that holds
+ * the fewest. Free handlers are served before any listener "prefetches": takes messages that must
+ * wait there for a handler. A paused queue hands out nothing, and a queue with a rate limit no more
+ * than that allows (`rate_window.ts`).
  *
- * A "suspect" is a message whose listeners were lost four times, so it may be what crashes
- * them. When its turn comes, it runs alone on an empty listener: if that listener is lost too, the
- * store knows which message to blame. At most half of the listeners do so at once, while the others
- * skip the suspects.
+ * A "suspect" is a message whose listeners were lost four times: their leases ended while they held
+ * it. So it may be what crashes them. When its turn comes, it is "isolated", and runs alone on an
+ * empty listener: if that listener is lost too, the store knows which message to blame. At most
+ * half of the listeners do so at once, while the others skip the suspects.
  *
  * If no listener is empty, the least busy listener gets nothing for two seconds, so that it can
  * become empty. After that, a suspect runs beside the messages that the listener still holds. That

@@ -12,12 +12,12 @@
  * second stage if the store has chosen its id, or if its `keepIdMs` has passed. With `keep`, there
  * is a second stage only if somebody has chosen a `keepIdMs`. So most messages are removed at once.
  *
- * A result stays without `keep`, because a quick job ends before its program asks. A later `keep`
- * doesn't affect such a result. Quotas ignore results up to an allowance, so that this default
- * doesn't fill a small database. The price: a shard can exceed its quota by 50,000 results and 50
- * MB, which its reported size omits, and the size of results on disk is an estimate. The allowance
- * doesn't grow with the number of tenants, so a busy tenant displaces the results of other tenants,
- * unless these have `keep`.
+ * A result stays even without `keep`, because a quick job ends before its program asks for the
+ * result. A later `keep` doesn't affect such a result. Quotas ignore results up to an allowance, so
+ * that this default doesn't fill a small database. The price: a shard can exceed its quota by
+ * 50,000 results and 50 MB, which its reported size omits, and the size of results on disk is an
+ * estimate. The allowance doesn't grow with the number of tenants, so a busy tenant displaces the
+ * results of other tenants, unless these have `keep`.
  *
  * @module
  */

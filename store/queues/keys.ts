@@ -109,7 +109,7 @@ export function listenerOf(lease: bigint): string {
   return lastListener.name;
 }
 
-/** The records of the first `limit` keys of a range that exist now. */
+/** The newest versions of the first `limit` keys of a range that exist now. */
 export function firstKeys(
   mvcc: Pick<Mvcc, "visit">,
   range: Range,

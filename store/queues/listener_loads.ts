@@ -5,6 +5,9 @@
  * It is only a cache, of the listeners' keys and capacities and of the running messages. Its
  * answers must not depend on anything else, because a replica that has restarted begins without it.
  *
+ * `hand_out.ts` explains suspects and how a listener isolates them, and `capacities.ts` explains
+ * capacities and credits.
+ *
  * @module
  */
 

@@ -70,7 +70,7 @@ export interface ListenersNeeds {
   >;
 }
 
-/** Reads the record of a listener of a queue. Null if the listener doesn't exist. */
+/** Reads what the key of a queue's listener stores. Null if the listener doesn't exist. */
 function readListener(
   mvcc: Pick<Mvcc, "find" | "read">,
   base: Key,
@@ -106,7 +106,8 @@ function heldMessage(
  * or an isolated suspect (`hand_out.ts`) if none of the other messages is a suspect, too.
  *
  * The listener of a declaration shares its handlers among all shards, so its only message here may
- * have waited while a message of another shard crashed it. It must have reported the start.
+ * have waited while a message of another shard crashed it. So such a listener must have reported
+ * that it has started the suspect.
  */
 function culpritAmong(
   held: ReadonlySet<Head>,

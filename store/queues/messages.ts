@@ -1,6 +1,6 @@
 /**
  * Moves the messages of queues from state to state. `message_index.ts` stores and sorts them,
- * `listeners.ts` chooses who gets a ready message, and `kept_messages.ts` decides what remains of a
+ * `hand_out.ts` chooses who gets a ready message, and `kept_messages.ts` decides what remains of a
  * completed message.
  *
  * ```text
@@ -357,7 +357,8 @@ export class Messages {
   ): void {
     const { errors, giveUp = false, retryAfterMs } = failure;
     this.#count(queue, "failed");
-    // If the waiters went on to the rerun, reruns that all fail would keep them for ever.
+    // Programs that wait for this message's result get this failure. If they went on to wait for
+    // the rerun, reruns that all fail would keep them waiting for ever.
     if (queue.rerunOf(head.id) && retryAfterMs === undefined) {
       this.#announceFailure(head, errors);
     }

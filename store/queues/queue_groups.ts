@@ -1,6 +1,7 @@
 /**
  * Adds up the queues of all tenants for each declaration, so that lists and metrics needn't visit
- * 100,000 queues. Only readers use these sums, so they aren't a part of the replicated state.
+ * 100,000 queues. Only readers use these sums, so they aren't a part of the replicated state. Here,
+ * a "group" is the queues that one declaration covers, and not a Raft group.
  *
  * A change only marks its queue. Ticks and readers count the marked queues later, so a quick job is
  * usually gone before anybody counts it.

@@ -3,6 +3,9 @@
  * operation takes at most logarithmic time. Everything here follows from the heads of the messages,
  * so a replica that loads the heads from its disk gets the same answers as the others.
  *
+ * `head.ts` explains heads, turns and suspects, `messages.ts` the states and reruns, and
+ * `kept_messages.ts` what remains of completed messages.
+ *
  * @module
  */
 

@@ -5,7 +5,7 @@
  * Messages have tables and an index of their own (`message_index.ts`), so a job takes no revision
  * and leaves no history. Listeners, schedules and settings change rarely, and are keys (`keys.ts`).
  * A queue is in the index for as long as it has a message, a key, or a delivery that counts against
- * an inherited rate limit.
+ * the rate limit of its declaration.
  *
  * @module
  */

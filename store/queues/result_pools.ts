@@ -1,6 +1,7 @@
 /**
- * A "pool" has the results that share one limit: the results of a queue without `keep`, or of all
- * tenants of a declaration. `kept_messages.ts` enforces the limit.
+ * Counts the results of completed jobs in queues without the setting `keep`, where the store keeps
+ * only a job's result. A "pool" has the results that share one limit: the results of one queue, or
+ * of all tenants of a declaration. `kept_messages.ts` enforces the limit.
  *
  * @module
  */
@@ -17,7 +18,10 @@ import {
   type SortedSet,
 } from "./head.ts";
 
-/** A row can leave as much of a page unused as it takes itself, up to about half of the page. */
+/**
+ * A row can leave as much of an SQLite page unused as it takes itself, up to about half of the
+ * page.
+ */
 const UNUSED_BYTES_MAX = 4 * KIB;
 
 /**

@@ -1,8 +1,8 @@
 /**
  * The timers of cron schedules that wait for the leader to compute their next time, the oldest
- * first. Each has a key below `NO_QUEUE`, and this module keeps their order in memory. In the order
- * of the keys, a leader that is behind would serve the first tenants again and again, and never
- * reach the last tenants.
+ * first. `schedules.ts` calls them "unplanned". Each has a key with the prefix `NO_QUEUE`
+ * (`keys.ts`), and this module keeps their order in memory. In the order of the keys, a leader that
+ * is behind would serve the first tenants again and again, and never reach the last tenants.
  *
  * Only the leader's proposals depend on the order, so it needn't be the same on all replicas.
  *
