@@ -1,6 +1,7 @@
 /**
- * Shows the keys as a tree, one level at a time. The work depends on the size of that level, not on
- * the number of keys below it: the key index counts a range without visiting it.
+ * Shows the keys as a tree, one level at a time, and lists locks, for `service/grpc/key_value.ts`.
+ * The work depends on the size of a level, not on the number of keys below it: the key index
+ * counts a range without visiting it.
  *
  * ```text
  *   keys     users/ann/mail   users/ann/name   users/bob   zone
@@ -183,8 +184,9 @@ const CANDIDATES_MAX = 1000;
 
 /**
  * The locks whose names begin with `prefix`, of dkv's API and of etcd's, each with its candidates
- * in order. `more` is true if the search has stopped at its limit. It visits the keys in no order,
- * so any candidate may be missing then, even the holder of a lock.
+ * in order: the holder, and then the clients that wait. `more` is true if the search has stopped at
+ * its limit. It visits the keys in no order, so any candidate may be missing then, even the holder
+ * of a lock.
  */
 export function* findLocks(
   view: View,

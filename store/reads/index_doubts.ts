@@ -3,8 +3,9 @@
  * still to check.
  *
  * An index may lack doubts: at a past revision, while it is adding them, or if only clients that
- * can't write have the newest upgrade. The store then treats every record that has changed since
- * the client's last check as doubtful. That is as safe, but the first check reads all records.
+ * can't write have the newest upgrade of the schema, because only a write makes an index track an
+ * upgrade. The store then treats every record that has changed since the client's last check as
+ * doubtful. That is as safe, but the first check reads all records.
  *
  * @module
  */

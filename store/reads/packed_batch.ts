@@ -1,6 +1,7 @@
 /**
  * Packs the ranks and versions of a batch (`scan_batches.ts`) into the typed arrays that a node
- * remembers, and reads the ranks back.
+ * remembers, and reads the ranks back. A "row" is one record of the batch, and `Span` in
+ * `../batch_cache.ts` explains cuts.
  *
  * @module
  */

@@ -7,9 +7,9 @@
  *   pages    the same keys again ─▶ their values from disk      at the pace of the client
  * ```
  *
- * Both passes see the same state. A read that waits between them keeps nothing, or its keys if it
- * is sorted. If these are too many, it sorts them again, part by part. A read that fits a single
- * step doesn't search the index twice.
+ * Both passes see the same state. A read that waits between the passes keeps nothing in memory,
+ * except that a sorted read keeps its keys. If these keys are too many, the second pass sorts them
+ * again, part by part. A read that fits a single step doesn't search the index twice.
  *
  * To sort a range of etcd's API by version, revision or value, a node reads the range once for
  * about every 200,000 keys that it returns, and more often if the keys are long. The node's other

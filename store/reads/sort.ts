@@ -1,7 +1,9 @@
 /**
- * A stable three-way quicksort in short steps. It needs only the pivot and the ranks of one step in
- * memory, so it can sort by values that are on disk. It leaves the items beyond a limit unsorted,
- * which makes the search for the first few linear on average.
+ * A stable three-way quicksort in short steps. `range_read.ts` uses it for the sort orders of
+ * etcd's API. Here, an item's "rank" is what it is sorted by, such as its value. The sort needs
+ * only the pivot and the ranks of one step in memory, so it can sort by values that are on disk. It
+ * leaves the items beyond a limit unsorted, which makes the search for the first few linear on
+ * average.
  *
  * Of more items than fit into the memory, it keeps only the first ones. The caller gets the next
  * ones with another pass over all items.

@@ -1,7 +1,7 @@
 /**
- * Reads the names of all tenants, or their records with one prefix. The work depends on the number
- * of tenants and of these records, and not on the other keys of a tenant. Keys without a tenant are
- * passed one by one.
+ * Reads the names of all tenants, or the records that have one prefix within each tenant, for
+ * `service/grpc/key_value.ts`. The work depends on the number of tenants and of these records, and
+ * not on the other keys of a tenant. Keys without a tenant are passed one by one.
  *
  * @module
  */
