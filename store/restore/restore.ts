@@ -18,8 +18,8 @@
  *
  * A restore fails where it would leave a running voter less than its headroom of 32 MiB of disk, or
  * less than a tenth of the memory for messages, because a full node refuses the writes of all its
- * databases. A node deletes the files of a discarded restore in steps. In `default`, one statement
- * removes all that was loaded, which blocks the node and may cause an election.
+ * databases. A node deletes the files of a discarded restore in steps. In `default`, one SQL
+ * statement removes all that was loaded, which blocks the node and may cause an election.
  *
  * @module
  */
@@ -344,9 +344,9 @@ export class Restore {
   }
 
   /**
-   * Verifies the blocks of a `load` step, adds their versions to the index, and appends the blocks
-   * to the disk. If a version is invalid, it discards everything that the group has loaded, and
-   * returns the error.
+   * Verifies the blocks of a `load` step, adds their versions to the key index, and appends the
+   * blocks to the disk. If a version is invalid, it discards everything that the group has loaded,
+   * and returns the error.
    */
   *#install(data: Uint8Array, state: RestoreState): Steps<ErrorResult | null> {
     const { rows, mvcc, compactor } = this.#store;
@@ -374,8 +374,8 @@ export class Restore {
       }
     } catch (error) {
       if (!hasCode(error, "MALFORMED")) throw error;
-      // The index already has the versions before the invalid version. Single versions can't be
-      // taken out of the index, so the group discards all loaded keys.
+      // The key index already has the versions before the invalid version. Single versions can't be
+      // taken out of it, so the group discards all loaded keys.
       this.#clear("", 0);
       return errorResult(error.code, error.message);
     }
@@ -394,8 +394,8 @@ export class Restore {
   }
 
   /**
-   * Adds the versions of one block to the index, and counts them in `sizes`. It pauses only before
-   * the first change, because the disk doesn't have these versions yet.
+   * Adds the versions of one block to the key index, and counts them in `sizes`. It pauses only
+   * before the first change, because the disk doesn't have these versions yet.
    *
    * @throws {DkvError} MALFORMED
    */

@@ -1,7 +1,7 @@
 /**
  * Loads the messages of a backup into a group that is being restored (`restore.ts`). They come from
- * a client, so each is verified first: a message that breaks the rules of the index would stop
- * every replica.
+ * a client, so each is verified first: a message that breaks the rules of the index of messages
+ * (`store/queues/message_index.ts`) would stop every replica.
  *
  * @module
  */
