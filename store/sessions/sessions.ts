@@ -32,10 +32,10 @@
  * and writes through the APIs of etcd and Deno KV, lack this protection.
  *
  * `givenUp` works like a fencing token. `doneBelow` can't do that job, because it can't pass a
- * write while an older write is unsettled, and a list of the given-up writes could add thousands of
- * numbers to each command. The price is one more round trip for other attempts that a later write
- * has overtaken. The oldest unsettled write is exempt, so no write starves. Reads don't reach the
- * log, and so don't stop a write that was given up.
+ * write while an older write is "unsettled": its client still waits for the result. And a list of
+ * the given-up writes could add thousands of numbers to each command. The price is one more round
+ * trip for other attempts that a later write has overtaken. The oldest unsettled write is exempt,
+ * so no write starves. Reads don't reach the log, and so don't stop a write that was given up.
  *
  * @see docs/decisions.md#retried-writes-are-recognized-by-sessions-in-the-replicated-state
  * @module
