@@ -101,7 +101,7 @@ export class ShardKeySizes {
   }
 }
 
-/** Scales the sizes of sampled records, so that their sum estimates the size of `keys` keys. */
+/** Scales the sizes of sampled keys, so that their sum estimates the size of `keys` keys. */
 function samplesOf(records: readonly KeyVersion[], keys: number): Sample[] {
   return records.map(({ key, valueBytes }) => {
     const bytes = key.length + valueBytes + VERSION_OVERHEAD_BYTES;

@@ -10,8 +10,9 @@
  * neither towards `historyRevisionsMax`, nor as changes for a quiet watch. A response that
  * announces more entries is never empty, so a page of foreign keys doesn't end a list.
  *
- * Until the trimming ends, the numbers of keys and messages in `dkv status` include the other
- * shard's, while `count` is exact. Foreign leases stay as empty rows until they expire.
+ * The numbers of keys and messages in the status leave the foreign state out, and are estimates at
+ * first (`store/usage.ts`), while `count` is exact. Foreign leases stay as empty rows until they
+ * expire.
  *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
@@ -55,7 +56,8 @@ export class Trimming {
 
   /**
    * Makes the next step. Does nothing if the shard has split again since the leader proposed the
-   * step, because a step ends the handover to the new shard, which may not exist yet.
+   * step, because a step clears `handover`, which tells the replicas to create the new shard, and
+   * that shard may not exist yet.
    */
   *advance(shardsMin: number): Steps<void> {
     const { state, digest, mvcc, ownership } = this.#store;
