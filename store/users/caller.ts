@@ -10,6 +10,7 @@ import type { Caller } from "../../proto/generated/entry.ts";
 export type { Caller };
 
 export const ANONYMOUS: Caller = { type: "anonymous" };
+/** The node itself, or a client whose permissions its node has checked. It has all permissions. */
 export const TRUSTED: Caller = { type: "trusted" };
 
 /**

@@ -2,10 +2,11 @@
  * The ids of logins, and the list of a user's logins that have been logged out.
  *
  * A token lasts for as long as it is used, so no clock tells when the list may forget a login.
- * Instead, ids rise with the revision of the users, and the list keeps the highest ids. Once the
- * list is full, all logins with lower ids count as logged out, too. So the list is bounded, and no
- * token ever becomes valid again. The price: a program whose login is older than a full list must
- * log in again, which clients do by themselves.
+ * Instead, ids rise with the revision of the users, which counts the changes of users and roles
+ * (`users.ts`), and the list keeps the highest ids. Once the list is full, all logins with lower
+ * ids count as logged out, too. So the list is bounded, and no token ever becomes valid again. The
+ * price: a program whose login is older than a full list must log in again, which clients do by
+ * themselves.
  *
  * @module
  */
