@@ -1,5 +1,6 @@
 /**
- * Creates the parts of a store from its rows, and connects them.
+ * Creates the parts of a store from its rows, and connects them. The constructor of `Store`
+ * (`store.ts`) calls this module, and `parts.ts` lists the parts.
  *
  * @module
  */

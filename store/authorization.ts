@@ -8,9 +8,9 @@
  * A transaction needs the permissions for both of its branches. A write that returns the previous
  * value also needs the permission to read.
  *
- * Leases need a permission to write some keys of the database, and the database's revision is
- * visible only with some permission for it. As in etcd, `default` requires neither, except from
- * users of other databases.
+ * To use leases, a user needs the permission to write some keys of the database. To see the
+ * database's revision, a user needs any permission in that database. As in etcd, the database
+ * `default` has neither rule, except for users who belong to other databases.
  *
  * A command in the log names its user, at the cost of a few bytes. So the log decides whether a
  * write or a change of roles comes first, and all replicas decide alike.

@@ -8,7 +8,7 @@
 
 import type { CommandBatch } from "../proto/generated/entry.ts";
 
-/** The store has one such record, which all parts share, and which each log entry overwrites. */
+/** The store has one such object, which all parts share, and which each log entry overwrites. */
 export interface LogEntryRules {
   /** The disks or the quota have no room. */
   readonly isFull: boolean;
@@ -16,11 +16,14 @@ export interface LogEntryRules {
   readonly isExpiryPaused: boolean;
   /** The most that one revision may delete, for lack of disk space; usually Infinity. */
   readonly deleteBytesMax: number;
-  /** An index for all tenants accepts a write with a fault that the record has already. */
+  /**
+   * An index for all tenants accepts a write with a fault that the record has already: the same
+   * duplicate value, or a value that can't be indexed.
+   */
   readonly toleratesOldFaults: boolean;
-  /** An erase closes the name of its tenant. */
+  /** An erased tenant is "closed": it takes no new keys or jobs (`deletes/closed_tenants.ts`). */
   readonly closesErasedTenants: boolean;
-  /** Only `reopenTenant` opens a closed name. */
+  /** Only the command `reopenTenant` opens a closed tenant again. */
   readonly keepsTenantsClosed: boolean;
 }
 

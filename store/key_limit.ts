@@ -3,7 +3,8 @@
  * pages and caches, so a few keys of megabytes would take a node beyond its memory.
  *
  * dkv 0.3.0 had no such limit, so its data may have longer keys. That is why the limit applies
- * neither to keys that a request only reads or deletes, nor to keys that it brings back.
+ * neither to keys that a request only reads or deletes, nor to keys that a revert or an undo brings
+ * back.
  *
  * A node checks a write before the log, and the store checks it again. A node that is behind may
  * still pass on a long key after an upgrade. Without the store's check, that write could succeed

@@ -120,8 +120,9 @@ export class Keys {
   }
 
   /**
-   * Returns the bookkeeping keys of queues (`queues/keys.ts`) that have expired or lost their
-   * lease since the last call. Queues use such keys as timers, and must react when they end.
+   * Returns the bookkeeping keys of queues (`queues/keys.ts`) that have expired or lost their lease
+   * since the last call. A listener is such a key, and its queue must take its messages back when
+   * the key is deleted.
    */
   takeEndedBookkeeping(): KeyVersion[] {
     return this.#endedBookkeeping.splice(0);
@@ -214,8 +215,8 @@ export class Keys {
   }
 
   /**
-   * Deletes a key that exists. The caller has its record already, which saves a search in the
-   * index.
+   * Deletes a key that exists. The caller has its newest version already, which saves a search in
+   * the key index.
    */
   deleteRecord(
     record: KeyVersion,

@@ -1,6 +1,10 @@
 /**
- * The list of the kinds of state in a database. Locks, schedules and the entries of indexes are
- * reserved keys, so they count, expire and are cleared with the other keys.
+ * The list of the kinds of state in a database: indexes, queues, keys and leases. Quotas, timers,
+ * trimming, the erase of a tenant and restores go through this list, and `state_kind.ts` says what
+ * each kind provides.
+ *
+ * Locks, schedules and the entries of indexes are bookkeeping keys, so they count, expire and are
+ * cleared with the other keys.
  *
  * @module
  */
@@ -97,7 +101,10 @@ function keyKind(parts: KeyParts): StateKind {
     quotaKeys: () => visible.size - closedTenants.marks,
     dueLogMs: () => Infinity,
     dueWallMs: () => visible.nextDeadlineMs(expired.untilMs),
-    /** Deletes foreign keys from `start` on: first data, then locks, then closed tenants. */
+    /**
+     * Deletes foreign keys from `start` on: first data, then locks, then closed tenants. A closed
+     * tenant has one key, its mark (`deletes/closed_tenants.ts`).
+     */
     *trim(isOwned, start) {
       // A range without an end stops at the end of the data, or of its kind of bookkeeping.
       const records = mvcc.existing({ start, end: null });

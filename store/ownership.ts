@@ -12,19 +12,22 @@
  *
  * - The parent answers from the client's session before it checks the shard. So the retry of a
  *   write that was applied before the split isn't sent to the child.
- * - A copy of a write is stale for ever, so a late copy isn't applied after the client has sent the
- *   write to the child. A stale list, count, delete or watch is refused, or it would miss keys.
+ * - Every attempt of a stale write stays stale for ever, so a delayed attempt isn't applied after
+ *   the client has sent the write to the child. A stale list, count, delete or watch is refused, or
+ *   it would miss keys.
  * - While no session is idle, each split adds room for `sessionsMax` sessions, so that the clients'
  *   new sessions fit beside their old sessions.
- * - Even a stale read waits until its replica has made the splits that the client knows.
+ * - Even a read with `allowStale` waits until its replica has made the splits that the client
+ *   knows.
  * - A stale watch "from now" is refused before it is created. Otherwise, it would take the parent's
  *   revision to the child, and skip changes.
  * - Queue streams end at the split, and only the owner accepts a result, so no job runs twice.
- * - A stale write skips the early check of the quota, which would hide WRONG_SHARD. But while the
- *   parent's disks are full, a stale client gets DISK_FULL for the child's keys, until one of its
- *   reads or deletes is refused.
- * - Both shards keep the id of their history, and a name with more shards than exist is refused. So
- *   a token from a deleted database doesn't go on in a shard of its replacement.
+ * - A stale write skips the check of the quota before the log, whose error would hide WRONG_SHARD.
+ *   But while the parent's disks are full, a stale client gets DISK_FULL for the child's keys,
+ *   until one of its reads or deletes is refused.
+ * - Both shards keep the id by which a watch recognizes the parent's history, and a call that
+ *   states more shards than exist is refused. So the token of a watch in a deleted database doesn't
+ *   resume in a new database with the same name.
  *
  * @see docs/decisions.md#a-call-states-how-many-shards-its-client-knows
  * @module

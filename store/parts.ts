@@ -1,5 +1,6 @@
 /**
- * The parts of a store, as its operations see them.
+ * The parts of a store, as its operations (`operations/`) see them. `assembly.ts` creates the
+ * parts.
  *
  * @module
  */

@@ -1,5 +1,6 @@
 /**
- * Finds the ranges that contain a key, without looking at the others: an interval tree.
+ * Finds the ranges that contain a key, without looking at the others: an interval tree. Watches
+ * (`watches/watch.ts`) and the check of unique indexes (`indexes/write_check.ts`) use it.
  *
  * @module
  */

@@ -298,7 +298,7 @@ export interface StoreState extends TimeOfDay, SessionsState {
   readonly expiredUntilMs: number;
   /**
    * Null unless a batch has left expired keys behind (`store/deletes/expiry.ts`). Then it is the
-   * work by which the next log entry makes up for new keys with TTLs.
+   * work that the next log entry spends on deleting them, because writes have added keys with TTLs.
    */
   readonly expiryDebt: number | null;
   /** The highest cluster version in the applied entries; see `base/version.ts`. */

@@ -21,7 +21,10 @@ function appliesRulesOf13({ clusterVersion }: Versioned): boolean {
   return clusterVersion <= 13;
 }
 
-/** Keys have no limit of their own. Otherwise, a replay would lose an acknowledged write. */
+/**
+ * The length of a key has no limit of its own (`key_limit.ts`). Otherwise, a replay would lose an
+ * acknowledged write.
+ */
 export function takesLongKeys(store: Versioned): boolean {
   return appliesRulesOf13(store);
 }
@@ -43,8 +46,9 @@ export function keepsRefusalOfLogin(store: Versioned): boolean {
 }
 
 /**
- * A message with two or three losses is an "early suspect", and runs alone. Otherwise, a replay
- * would hand out other messages, and refuse commands that were acknowledged.
+ * A message whose listeners were lost two or three times is an "early suspect", and runs alone on a
+ * listener (`queues/hand_out.ts`). Otherwise, a replay would hand out other messages, and refuse
+ * commands that were acknowledged.
  */
 export function hasEarlySuspects(store: Versioned): boolean {
   return appliesRulesOf13(store);

@@ -1,6 +1,7 @@
 /**
- * What every kind of state in a database must provide. Quotas, timers, splits, erases and restores
- * go through the one list of kinds in `kinds.ts`, so that none of them can forget a kind.
+ * What every kind of state in a database, such as its keys or its queues, must provide. Quotas,
+ * timers, splits, erases and restores go through the one list of kinds in `kinds.ts`, so that none
+ * of them can forget a kind.
  *
  * @module
  */

@@ -1,5 +1,6 @@
 /**
- * Lets a walk over the records of all tenants jump over their other keys.
+ * Lets a walk over the records that a declaration covers jump over the other keys of each tenant.
+ * The build of an index (`indexes/build.ts`) and `reads/tenant_scan.ts` make such walks.
  *
  * @module
  */
@@ -13,9 +14,9 @@ import {
 import { type Key, keyAfter } from "./range.ts";
 
 /**
- * Other keys lie between the records that a declaration covers in two tenants. For such a key,
- * returns where the walk looks next. Returns null if `key` is a record, or if `prefix` isn't a
- * declaration.
+ * Here, a "gap" is the keys between one tenant's covered records and the next tenant's. For a key
+ * in a gap, returns where the walk looks next. Returns null if the declaration `prefix` covers
+ * `key`, or if `prefix` isn't a declaration.
  */
 export function endOfGap(prefix: Key, key: Key): Key | null {
   if (!isDeclaration(prefix)) return null;

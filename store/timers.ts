@@ -51,7 +51,7 @@ export class Timers {
     return dueMs;
   }
 
-  /** The log time at which the next lease expires or a delivery times out; Infinity if never. */
+  /** The log time at which the next lease expires; Infinity if never. */
   get dueLogMs(): number {
     if (this.#store.restore.isLoading) return Infinity;
     let dueMs = Infinity;
@@ -84,7 +84,10 @@ export class Timers {
     });
   }
 
-  /** The log time at which the next lease expires, apart from a backlog; null if none does. */
+  /**
+   * The log time at which the next lease expires; null if none does. Leases that have run out, and
+   * only wait for their delete (`deletes/expiry.ts`), don't count.
+   */
   get nextLeaseDeadlineMs(): number | null {
     if (this.#store.restore.isLoading) return null;
     // A paused entry may be about to end the leases of its time.

@@ -68,8 +68,9 @@ export class Usage {
   }
 
   /**
-   * Call on every tick, so that {@linkcode contents} is soon exact after a split, and readers find
-   * the queues of declarations added up.
+   * Call on every tick, so that {@linkcode contents} is soon exact after a split, and the sums over
+   * the queues of each declaration (`queues/queue_groups.ts`) are up to date. The "census" counts
+   * the keys that the shard owns (`key_index/key_census.ts`).
    */
   advanceCensus(): void {
     const { index: { census }, queueReader } = this.#store;

@@ -1,7 +1,7 @@
 /**
- * The values that a node has read from the files of all its replicas. Without this cache, each read
- * runs a statement and verifies checksums, which costs several times as much as sending a small
- * value. `lsm/memory.ts` decides how much memory it gets.
+ * The values that a node has read from the SQLite files of all its replicas. Without this cache,
+ * each read runs an SQL statement and verifies checksums, which costs several times as much as
+ * sending a small value. `lsm/memory.ts` decides how much memory it gets.
  *
  * ```text
  *   file, position ─▶ slot ─▶ chunk 7: │ position, length, value │ position, length, value │ …
@@ -9,8 +9,9 @@
  *
  * Values are packed into chunks outside the heap, so the garbage collector has no object per value.
  * A chunk is never overwritten, so readers get views instead of copies. A full cache drops its
- * oldest chunk. Each value has one possible slot, which it takes from any other value, so the slots
- * never need a rehash, however large the cache is.
+ * oldest chunk. The slots are a hash table with the addresses of the values. Each value has one
+ * possible slot, which it takes from any other value, so the slots never need a rehash, however
+ * large the cache is.
  *
  * @module
  */
