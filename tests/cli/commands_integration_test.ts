@@ -2,6 +2,7 @@
 
 import { Buffer } from "node:buffer";
 import { assert, assertEquals, assertMatch } from "@std/assert";
+import { COMMANDS } from "../../cli/commands/all.ts";
 import { openKv } from "../../client/denokv/kv.ts";
 import {
   clusterTest,
@@ -17,6 +18,7 @@ clusterTest(
   ONE_NODE,
   async (cluster) => {
     const dkv = new CommandLine(cluster);
+    await strayWords(dkv);
     await reads(dkv);
     await bytes(dkv, cluster);
     await changes(dkv);
@@ -27,6 +29,13 @@ clusterTest(
     await passwords(dkv);
   },
 );
+
+/** A word that a command ignored might have been meant to limit what the command deletes. */
+async function strayWords(dkv: CommandLine): Promise<void> {
+  for (const name of Object.keys(COMMANDS)) {
+    await dkv.exits(`${name} a b c d e`, 2, /takes|node needs --id/);
+  }
+}
 
 async function reads(dkv: CommandLine): Promise<void> {
   await dkv.prints("put user/1 ann", /^revision \d+, version 1\n$/);
