@@ -69,6 +69,10 @@ async function checkWords(shell: Terminal): Promise<void> {
   await shell.type("put a 'b\r", answer("unclosed quote"));
   await shell.type("put a -\r", answer("standard input"));
   await shell.type("incr json\r", answer("dkv: "));
+  // The second command reuses the connections of the first.
+  for (const _ of [1, 2]) {
+    await shell.type("restore --cancel\r", answer("No restore is unfinished"));
+  }
   await shell.type("del old\x03count\r", answer("\n3\r"));
 }
 
