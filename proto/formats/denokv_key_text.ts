@@ -29,7 +29,11 @@ export function parseDenoKvText(text: string): Uint8Array | null {
 function parsePart(match: RegExpExecArray | null): KeyPart | null {
   const [, bytes, text, bigint, boolean, number] = match ?? [];
   if (bytes !== undefined) {
-    return Uint8Array.from(bytes.match(/\d+/g) ?? [], Number);
+    const numbers = Array.from(bytes.match(/\d+/g) ?? [], Number);
+    // A larger number would wrap around, and name another key.
+    return numbers.every((byte) => byte < 256)
+      ? Uint8Array.from(numbers)
+      : null;
   }
   if (text !== undefined) return parseString(text);
   if (bigint !== undefined) return BigInt(bigint);

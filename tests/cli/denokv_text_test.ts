@@ -35,6 +35,7 @@ Deno.test("denokv_text: every type of key part", () => {
     );
   }
   const others = ["a", "denokv/app/", "denokv/app/[]", "denokv/app/[x]"];
+  others.push("denokv/app/[Uint8Array [256]]");
   for (const text of others) assertEquals(parseDenoKvText(text), null, text);
 });
 
