@@ -360,6 +360,8 @@ export class Kv implements Disposable, AsyncDisposable {
             .join();
           if (state !== last) yield entries;
           last = state;
+          // The empty key never has an entry, so it has no watch that `close` could end.
+          if (watches.length === 0) return void await this.#closing.promise;
           await changed.promise;
         }
         throw failure.error;

@@ -43,6 +43,12 @@ clusterTest("openKv: behaves like Deno's own store", {}, async (cluster) => {
   await kv.set(["large"], new Uint8Array(1_000_000));
   assertEquals((await watch.read()).value?.[0].value?.length, 1_000_000);
   await watch.cancel();
+
+  const ofEmptyKey = kv.watch([[]]).getReader();
+  await ofEmptyKey.read();
+  const next = ofEmptyKey.read();
+  kv.close();
+  assert((await next).done);
 });
 
 /** It exits without `close`, so that all data is in the write-ahead log. */
