@@ -24,6 +24,19 @@ needs(
 
 needs(
   CLUSTER_NEEDS,
+  "startNode: a second call of stop waits for the end, too",
+  async () => {
+    await using dir = await tempDir();
+    const node = await startNode({ directory: `${dir.path}/data` });
+    const first = node.stop();
+    await node.stop();
+    assertEquals(await Promise.race([node.ended, "running"]), undefined);
+    await first;
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
   "startNode: incomplete options start no node",
   async () => {
     await using dir = await tempDir();
