@@ -1,12 +1,14 @@
 /** Collections and indexes that are declared for all tenants, on a real node. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { z } from "zod";
 import { fromLatin1 } from "../../../base/encoding/latin1.ts";
 import { Admin } from "../../../client/admin.ts";
 import { type Client, connect, json } from "../../../client/client.ts";
+import { Indexes } from "../../../client/indexes/indexes.ts";
 import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
 import { CommandLine } from "../../cli/command_line.ts";
+import { wrap } from "../../costs/counters.ts";
 import { eventually } from "../../harness/cluster.ts";
 import {
   asUserOf,
@@ -153,6 +155,29 @@ clientSteps("tenant collections", {
       await twins.delete("2");
       assertEquals(await next.ready(), failed.toSpliced(1, 1));
     }),
+
+  async "the abort of one tenant's call doesn't fail another tenant's"(kv) {
+    const members = membersOf(kv), leaving = new AbortController();
+    const isStarted = Promise.withResolvers<void>();
+    const isJoined = Promise.withResolvers<void>();
+    using _start = wrap(Indexes.prototype, "start", async (start, args) => {
+      isStarted.resolve();
+      await isJoined.promise;
+      leaving.abort();
+      return await start(...args);
+    });
+    const first = members.of("acme").ready({ signal: leaving.signal });
+    const aborted = assertRejects(() => first, DOMException, "aborted");
+    await isStarted.promise;
+    using _list = wrap(Indexes.prototype, "list", async (list, args) => {
+      const infos = await list(...args);
+      // By then, the second call has seen that the indexes are missing.
+      setTimeout(isJoined.resolve);
+      return infos;
+    });
+    await Promise.all([members.of("c").put("1", ANN), aborted]);
+    assertEquals(await members.of("c").by("email").get("ann"), ANN);
+  },
 
   "a declaration that only some shards have is reported, completed and dropped":
     async (_, cluster) => {
