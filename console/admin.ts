@@ -20,7 +20,7 @@ import { type Permission, type UserList, Users } from "../client/users.ts";
 import { BACKUP_ROLE, BUILT_IN_ROLES } from "../proto/formats/roles.ts";
 import { type Action, actionButton, commandLine, UserRoles } from "./action.ts";
 import { keysIn, node } from "./api.ts";
-import { commandText, lineOf, quoted } from "./display.ts";
+import { commandText, lineOf, quoted, textWord } from "./display.ts";
 import { bytesOf, capitalized, durationText, sizeText } from "./units.ts";
 import { href } from "./location.ts";
 import { leaderOf, nodeTable, POLL, pollMembers } from "./overview.ts";
@@ -458,12 +458,12 @@ function permissionLine(role: string, permission: Permission): VNode {
   const end = permission.end ? toLatin1(permission.end) : "";
   const [from, to] = [lineOf(start), lineOf(end)];
   const [bounds, keys] = end === prefixEnd(start)
-    ? [`${from}…`, { prefix: from }]
+    ? [`${from}…`, { prefix: textWord(start) }]
     : end === `${start}\0`
-    ? [from, { key: from }]
+    ? [from, { key: textWord(start) }]
     : [`${from} to ${to || "the end"}`, {
-      from: from || false,
-      to: to || false,
+      from: textWord(start) || false,
+      to: textWord(end) || false,
     }];
   // No key is empty, so etcd's permission for all keys begins at "\0".
   const isAll = end === "" && start <= "\0";

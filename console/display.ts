@@ -117,6 +117,12 @@ export function keyWord(key: Bytes): string {
   return (keyOf(text) ?? "") === key ? text : UNTYPABLE;
 }
 
+/** Like {@linkcode keyWord}, for a flag that doesn't read the text form of a Deno KV key. */
+export function textWord(key: Bytes): string {
+  const text = lineOf(key);
+  return utf8BytesOf(text) === key ? text : UNTYPABLE;
+}
+
 /**
  * Formats a key or value as a word of `dkv txn`. Returns {@linkcode UNTYPABLE} for null and for
  * bytes that aren't text: `dkv txn` doesn't read the text form of a Deno KV key.
