@@ -62,7 +62,8 @@ Exit codes:
   2    wrong usage
   3    no node could be reached
   4    another error
-  5    dkv status: a database refuses writes, data differs, or --wait timed out
+  5    dkv status: a database refuses writes, data differs, or --wait timed out;
+       dkv verify: a node doesn't respond
   130  stopped by Ctrl-C before it finished
   143  stopped by SIGTERM before it finished
   lock exits with the exit code of the command that it runs.`;
