@@ -31,7 +31,11 @@ export function toError(
   return new DkvError("INTERNAL", text, { cause: error });
 }
 
-/** The protobuf message `Error`, which reports an error inside a stream without ending the call. */
+/**
+ * The protobuf message `Error`, which reports an error inside a stream without ending the call.
+ * `isStored` says that the store keeps the error as the result of the write, so that a retry with
+ * the same write id gets the same error.
+ */
 export function fromError(
   { code, message, violation, isStored, advice }: DkvError,
 ):
