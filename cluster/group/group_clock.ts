@@ -127,6 +127,9 @@ export class GroupClock {
     const { member, core: { configuration }, logClock, outputs } =
       this.#options;
     const { wallTimeMs, timeMs } = this.#options.store();
+    // A time that has certainly been reached: the last applied entry's time of day, plus the log
+    // time since. It stands in for each missing clock, so that one clock that is behind can't
+    // decide while a node is down.
     const reachedMs = wallTimeMs + logClock.timeMs - timeMs;
     const readings = { own: member, wallMsOf: outputs.wallMsOf, reachedMs };
     // One or two voters can't outvote a wrong clock, so they use the clocks of the whole cluster
@@ -147,6 +150,8 @@ export class GroupClock {
   /**
    * True while the only voter of a cluster ignores a recent jump of its own clock. No other clock
    * can confirm the jump, and following a wrong clock would delete keys early.
+   * `PeerClocks.heldWallMs` leaves the jump out of {@linkcode wallMs}. This getter only detects
+   * that, by comparing `wallMs` with the actual clock.
    */
   get isHeld(): boolean {
     const { member, outputs } = this.#options;

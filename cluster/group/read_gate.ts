@@ -197,9 +197,10 @@ export class ReadGate {
   }
 
   /**
-   * Lets a linearizable read of the newest revision skip {@linkcode wait}: its result counts if a
-   * follower makes one of these statements to the client (`parallel_read.ts`). Empty if the read
-   * must wait. A refusal must wait too, because no statement confirms an error.
+   * Lets a linearizable read of the newest revision skip {@linkcode wait}. A _statement_ is a text
+   * in which a follower tells the client its term and its leader (`parallel_read.ts`). The result
+   * of the read counts if the client gets one of the returned statements. Empty if the read must
+   * wait. A refusal must wait too, because no statement confirms an error.
    */
   confirmingStatements(access: Footprint, caller: Caller): string[] {
     this.#replica.quiescence.noteUse();
@@ -308,7 +309,11 @@ export class ReadGate {
     }
   }
 
-  /** Each key takes a lookup. Once the time for that is up, the other keys count as expired. */
+  /**
+   * True if a key among `targets` may have expired without the log knowing it. Each key takes a
+   * lookup, which may read the disk. The node's scheduler restarts `timer` for each step, and the
+   * timer is up after `STEP_READ_MS` of such reads. The other keys then count as expired.
+   */
   #hasExpired(targets: Targets): boolean {
     const { clock, store: { timer } } = this.#replica;
     const isAmong = (some: Targets) =>
@@ -380,6 +385,8 @@ export class ReadGate {
 
   /** @throws {DkvError} WRONG_SHARD if the caller has missed a split of this shard */
   checkShard(caller: Caller): void {
+    // `Ownership` reports a missed split only for an access to data. `inspectData` is such an
+    // access, and names no keys that would be checked, too.
     this.#replica.store.ownership.checkShard(
       { type: "inspectData" },
       caller,
@@ -432,6 +439,8 @@ export class ReadGate {
         `More than ${LIMITS.expiredKeysSkippedMax} keys have expired without a leader (expiredKeysSkippedMax)`;
       throw new DkvError("NO_LEADER", text);
     }
+    // Keys that have expired by the log's time, `finalUntilMs`, can't be renewed any more. Keys
+    // that a stale read hides only by the clock still can.
     return { untilMs, finalUntilMs: expiry.untilMs };
   }
 }

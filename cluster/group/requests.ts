@@ -27,7 +27,9 @@ import { RequestTimer } from "./request_timer.ts";
 const RETRY_TICKS = 8;
 /**
  * While forwarded proposals of this size have no result, further proposals wait. The connection to
- * the leader might drop them, and each would then have to wait for a retry of its own.
+ * the leader might drop them, and each would then have to wait for a retry of its own. The last
+ * proposal may cross this limit, so the limit leaves room for the largest command, that of a
+ * restore.
  */
 const FORWARDED_BYTES_MAX = LIMITS.peerUnackedBytesMax - LIMITS.restoreBytesMax;
 
@@ -93,7 +95,8 @@ export class Requests {
    * replica has applied it. Only with `recheck` may the store send the write back, for a new check
    * of the quota and the memory (`store/budgets/command_budget.ts`).
    *
-   * @throws {DkvError} REQUEST_TOO_LARGE, OVERLOADED, SHUTTING_DOWN; NO_LEADER with wrong data
+   * @throws {DkvError} REQUEST_TOO_LARGE, OVERLOADED, SHUTTING_DOWN; NO_LEADER if this replica is
+   *   known to have wrong data, so that the client tries another node
    */
   propose(request: Request, waiter: WriteWaiter, recheck?: Recheck): void {
     const { admit, clock, outputs, proposals, settings } = this.#options;
@@ -140,7 +143,8 @@ export class Requests {
    * which are never logged as slow requests. With `skipsData`, writes of keys and
    * queues may be missing: see `lookahead.ts`.
    *
-   * @throws {DkvError} OVERLOADED, SHUTTING_DOWN; NO_LEADER with wrong data
+   * @throws {DkvError} OVERLOADED, SHUTTING_DOWN; NO_LEADER if this replica is known to have wrong
+   *   data, so that the client tries another node
    */
   read(
     done: ReadCallback,
@@ -160,7 +164,8 @@ export class Requests {
    * Calls `done(null)` when this replica has applied a log entry with the current time. A key that
    * has expired by that time is gone for every later read, even on a node whose clock is behind.
    *
-   * @throws {DkvError} OVERLOADED, SHUTTING_DOWN; NO_LEADER with wrong data
+   * @throws {DkvError} OVERLOADED, SHUTTING_DOWN; NO_LEADER if this replica is known to have wrong
+   *   data, so that the client tries another node
    */
   advanceTime(done: ReadCallback, timeoutMs: number): void {
     const settle = (outcome: Result | Error) => {
@@ -269,6 +274,7 @@ export class Requests {
     const { role, leader, term } = core;
     if (role === "leader" || leader === null) return;
     // A slow link is probably still carrying the proposals, and copies would only clog that link.
+    // So a retry waits for as long as Raft _excuses_ (tolerates) the silence of a slow member.
     const before = this.#delayedTick < recent
       ? recent
       : ticks - EXCUSED_TIMEOUTS_MAX * settings.electionTicksMin;
