@@ -161,8 +161,11 @@ async function stopWithKeysOf(
 ): Promise<Stop | null> {
   const { chain } = parent;
   const split = splitsOf(parent).find(({ group }) => group === child);
+  // The parent's restored state is from before the split, so it still has the child's keys.
   if (split === undefined) return parent.stop;
   if (chain.start.appliedIndex > split.index) {
+    // The chain starts after the split. A section's `heldChild` is the child whose keys the parent
+    // hasn't begun to delete.
     return chain.sectionOf(chain.start).heldChild === child
       ? chain.start
       : null;
