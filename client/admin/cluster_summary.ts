@@ -87,6 +87,9 @@ export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const view = viewOf(statuses);
   if (view === undefined) return null;
+  // A warning is about a fault of a database: replicas with different data, a damaged replica, no
+  // majority, or an unfinished restore. Each counts as not accepting writes, even if writes
+  // succeed.
   const warned = statuses.find(({ warning }) => warning !== "");
   const warning = warned &&
     {
@@ -176,6 +179,8 @@ function survivalOf(
     return { acceptsWrites, text };
   }
   const complete = voters.filter(({ problem }) => problem === "").length;
+  // True if, by the reports of the ready nodes, every database can lose a node, or already has all
+  // the replicas that its settings and the number of nodes allow.
   const isReplicated = statuses.every((status) =>
     status.isReplicated || status.notReady !== ""
   );
@@ -199,6 +204,7 @@ function survivalOf(
     return { acceptsWrites, text: `cannot lose another node: ${lack}${more}` };
   }
   if (weakestShard !== "" && spareReplicas === 0) {
+    // With `isReplicated`, the replicas are few by design, so waiting would bring no more.
     const lack = isReplicated
       ? "has fewer than 3 replicas"
       : "has too few replicas";
@@ -300,6 +306,7 @@ function conditionOf(
   const index = Math.max(matchIndex, own?.appliedIndex ?? 0);
   // Only a leader knows the index of a node that doesn't respond to this command.
   const isKnown = own !== undefined || view.role === "leader";
+  // `notReady` is empty if the node is ready, and a ready node never counts as behind.
   const isBehind = isKnown && own?.notReady !== "" &&
     view.lastIndex - index > LAG_MAX;
   const percent = Math.floor(100 * index / view.lastIndex);
