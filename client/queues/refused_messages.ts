@@ -64,7 +64,7 @@ export function failureKindOf(thrown: unknown): FailureKind {
   return kind;
 }
 
-/** True if the error says that the store has no room or is unavailable, and nothing of the call. */
+/** True if the store is full, busy or unavailable. The call itself is then not at fault. */
 function isRefusal(error: DkvError): boolean {
   return hasClass(error, "full", "busy", "unavailable");
 }
