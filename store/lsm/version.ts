@@ -17,7 +17,11 @@ import { encoded, finalMix, mix } from "./encoded_key.ts";
 export interface Horizon {
   /** The versions that were replaced at this revision or earlier. */
   readonly revision: number;
-  /** The tombstones up to that revision, unless they have a row after this position. */
+  /**
+   * The delete of a key has a row too, and its tombstone must stay until that row is removed. This
+   * is the position of the last such row that was removed. Merges may drop a tombstone up to
+   * `revision`, unless its row comes after this position.
+   */
   readonly deletePosition: number;
 }
 
@@ -25,10 +29,12 @@ export interface Horizon {
 const VERSION_BYTES = 32;
 
 /**
- * Has the fields of a {@linkcode KeyVersion} in their order, and so shares V8's hidden class with
- * all versions. The nulls make that class accept any number. Otherwise, the first number that isn't
- * stored as a small integer replaces the class, while optimized code of V8 14.9 goes on creating
- * the old class. Each version is then converted at its first use
+ * No code uses this object. Creating it when the module loads is enough: it has the fields of a
+ * {@linkcode KeyVersion} in their order, and so shares V8's hidden class with all versions.
+ *
+ * The nulls make that class accept any number. Otherwise, the first number that isn't stored as a
+ * small integer replaces the class, while optimized code of V8 14.9 goes on creating the old class.
+ * Each version is then converted at its first use
  * (`scripts/workarounds/v8-literal-keeps-old-map.sh`).
  */
 export const VERSION_SHAPE: Record<keyof KeyVersion, null> = {
@@ -61,7 +67,10 @@ export function hasRow({ position }: KeyVersion): boolean {
   return position > 0;
 }
 
-/** The put or the tombstone of a key that has neither a row nor a value. */
+/**
+ * The put or the tombstone of a key that has neither a row nor a value, such as an entry of a
+ * secondary index, whose key says everything.
+ */
 export function bareVersion(
   key: Key,
   { exists, revision }: { exists: boolean; revision: number },
