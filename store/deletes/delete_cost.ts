@@ -1,7 +1,20 @@
 /**
- * Counts deletes in the budget of a command, before the command changes anything. A delete writes
- * the key once more, and also each of its index entries, and all these rows stay in memory until
- * the log entry has ended.
+ * Counts what deletes will cost, before they change anything. A short request can delete many keys.
+ * Each delete writes the key once more, and also each of its index entries. All these writes stay
+ * in memory until the log entry has ended, and take disk space until a compaction.
+ *
+ * A budget has four methods to charge, for three limits:
+ *
+ * - `meter` counts work that is done now, and says when to pause. `reserve` counts work that will
+ *   be done later. Both count against `transactionWorkMax`.
+ * - `reserveBytes` counts bytes that the command writes beyond its request, against
+ *   `derivedBytesMax`.
+ * - `reserveDeleteRoom` counts disk space, against the `deleteBytesMax` of the log entry, which is
+ *   finite only when the disks lack room.
+ *
+ * A `CommandBudget` refuses a command that exceeds a limit: with DISK_FULL for disk space, and
+ * otherwise with REQUEST_TOO_LARGE. Expired keys and the keys of ended leases are charged to a
+ * {@linkcode DeleteAllowance} instead, which has limits of its own and refuses nothing.
  *
  * @module
  */
@@ -63,12 +76,14 @@ export function* reserveDelete(
   if (indexes === null) return undefined;
   const stored = yield* indexUpkeep.parseStored(record, { indexes, meter });
   for (const [at, tuples] of stored.tuples.entries()) {
+    // The _kind_ of a doubt is a text with the record's version and gaps. `kinds` has one for each
+    // index, or null if the record is no doubt there. A doubt always counts as disk space.
     const doubt = doubtBytes(key, stored.kinds[at]);
     budget.reserveDeleteRoom(doubt);
     if (isUnindexable(tuples)) continue;
     const bytes = entriesBytes(key, tuples);
-    // A doubt counts only for a record without entries. If both counted, a record with the most
-    // entries could never be deleted.
+    // For `derivedBytesMax`, a doubt counts only if the record has no entries. If both counted, a
+    // record with the most entries could never be deleted.
     budget.reserveBytes(bytes || doubt);
     budget.reserveDeleteRoom(bytes);
     budget.reserve(tuples.length * WORK.row + bytes * WORK.writtenByte);
@@ -126,6 +141,9 @@ export class DeleteAllowance {
     this.#bytes += bytes;
   }
 
-  /** The limit of bytes already takes the disk space into account. */
+  /**
+   * Counts nothing: `expiry.ts` lowers `bytesMax` to the disks' room for deletes, `deleteBytesMax`,
+   * so the bytes of {@linkcode reserveBytes} stand for the disk space, too.
+   */
   reserveDeleteRoom(): void {}
 }
