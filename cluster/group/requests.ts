@@ -28,8 +28,8 @@ const RETRY_TICKS = 8;
 /**
  * While forwarded proposals of this size have no result, further proposals wait. The connection to
  * the leader might drop them, and each would then have to wait for a retry of its own. The last
- * proposal may cross this limit, so the limit leaves room for the largest command, that of a
- * restore.
+ * proposal may cross this limit, so the limit leaves room for the largest command, which a
+ * restore sends.
  */
 const FORWARDED_BYTES_MAX = LIMITS.peerUnackedBytesMax - LIMITS.restoreBytesMax;
 
