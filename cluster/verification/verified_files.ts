@@ -2,7 +2,7 @@
  * Lists what `verification.ts` verifies on a node: the SQLite file of each replica, the key index
  * (the tree of all keys) in that file, and the journal. A repair stops the replica, or the whole
  * node for `default` and the journal. So each item says whether it is _dispensable_: whether every
- * group would keep its majority after that stop.
+ * group would keep its majority after that stop. A key index also needs a good replica to copy.
  *
  * @module
  */
