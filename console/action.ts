@@ -1,7 +1,7 @@
 /**
  * The dialog in which a user of the web console confirms a change. A page describes the change as
- * an {@linkcode Action}, and offers it with {@linkcode actionButton}. The dialog always shows the
- * `dkv` command that does the same.
+ * an {@linkcode Action}, and offers it with {@linkcode actionButton}. The dialog shows the `dkv`
+ * command that does the same, if there is one.
  *
  * The dialog always reports its outcome. While the change runs, Cancel and Escape stop the change,
  * but don't close the dialog. The dialog then shows how far the change has got, and how to undo the

@@ -1,7 +1,7 @@
 /**
  * Recognizes the prefixes for which the console's pages offer less than for a folder of records.
- * The values of Deno KV have no fields, and a prefix that doesn't end in `/` or `:` is unsafe to
- * delete or revert.
+ * The values of Deno KV have no fields, and a text prefix that doesn't end in `/` or `:` is unsafe
+ * to delete or revert.
  *
  * @module
  */

@@ -2,9 +2,10 @@
  * The console's buttons that change a queue, its schedules or its messages. Each opens the dialog
  * of `action.ts`, which shows the `dkv queue` command that does the same.
  *
- * A _dead_ message has failed all its retries, a _blocked_ message waits for an earlier message
- * with the same ordering key, and a _schedule_ enqueues a message at regular times. A tenant's
- * queue _inherits_ settings from its declaration, the queue of that name for all tenants.
+ * A _dead_ message has failed too often, or its listener has given up. A _blocked_ message waits
+ * for an earlier message with the same ordering key, and a _schedule_ enqueues a message at regular
+ * times. A tenant's queue _inherits_ settings from its declaration, the queue of that name for all
+ * tenants.
  *
  * @module
  */

@@ -5,9 +5,9 @@
  * Dead and completed messages begin with the newest. A progress such as `40` or `40%` is drawn as a
  * bar.
  *
- * A _dead_ message, or _dead letter_, has failed all its retries. A _blocked_ message waits for an
- * earlier message with the same ordering key. `queue` is always a queue's path, such as
- * `acme/queue:mail/`.
+ * A _dead_ message, or _dead letter_, has failed too often, or its listener has given up. A
+ * _blocked_ message waits for an earlier message with the same ordering key. `queue` is always a
+ * queue's path, such as `acme/queue:mail/`.
  *
  * @module
  */

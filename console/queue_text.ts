@@ -21,7 +21,8 @@ export type State = QueueMessage["state"];
 
 /**
  * The states in the order in which a message passes through them. A `blocked` message waits for an
- * earlier message with the same ordering key, and a `dead` message has failed all its retries.
+ * earlier message with the same ordering key. A `dead` message has failed too often, or its
+ * listener has given up.
  */
 export const STATES: readonly State[] = [
   "delayed",

@@ -2,8 +2,8 @@
  * One queue on the console's page Queues: its settings, charts, messages, schedules and listeners.
  *
  * A declaration, the queue of one name for all tenants, has a view of its own. A tenant's queue
- * _inherits_ its settings from the declaration. A _dead letter_ is a message that has failed all
- * its retries, and a _schedule_ enqueues a message at regular times.
+ * _inherits_ settings from the declaration. A _dead letter_ is a message that has failed too often,
+ * or whose listener has given up. A _schedule_ enqueues a message at regular times.
  *
  * @module
  */

@@ -4,8 +4,8 @@
  *
  * The list covers all shards, marks the queues that are paused or have no listeners, and links to
  * the other databases that have messages. A queue for all tenants is one row, whose page has the
- * first dead letters (messages that have failed all their retries), and links to the tenants with
- * dead letters or long waits.
+ * first dead letters (messages that have failed for good), and links to the tenants with dead
+ * letters or long waits.
  *
  * @module
  */
