@@ -8,8 +8,8 @@
  *                 BOOKKEEPING  kind   path
  * ```
  *
- * The _path_ is the name under which programs know the queue or the lock. Erasing a tenant _closes_
- * it to new keys (`store/deletes/closed_tenants.ts`).
+ * The _path_ begins with the queue, lock or tenant to which the key belongs. Erasing a tenant
+ * _closes_ it to new keys (`store/deletes/closed_tenants.ts`).
  *
  * A range that begins among the data also ends there (`endOf` in `store/range.ts`). So lists,
  * counts, watches, deletes and reverts of data never reach bookkeeping, while snapshots, backups

@@ -14,7 +14,7 @@
  *            version   gaps
  * ```
  *
- * The version is the record's field `$v`: the number of upgrades that it has had. A "gap" is a
+ * The version is the record's field `$v`: the number of upgrades that its writer knew. A "gap" is a
  * missing field, which a schema may fill with a default: the number of the path among the fields
  * and conditions of the index, and the depth in that path. A stored null is no gap. Kinds sort by
  * version, and no kind begins with another kind.

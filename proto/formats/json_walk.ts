@@ -1,7 +1,7 @@
 /**
- * Replaces the objects and arrays within a value. A client does so twice when it reads a record: to
- * turn objects such as `{"$date": …}` into their values (`extended_json.ts`), and to copy the
- * record for the collection's schema.
+ * Replaces the objects and arrays within a value. A client does so when it reads a record: to turn
+ * objects such as `{"$date": …}` into their values (`extended_json.ts`), and to copy the record
+ * for the collection's schema.
  *
  * @module
  */

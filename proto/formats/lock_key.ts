@@ -1,6 +1,6 @@
 /**
- * The keys of the _candidates_ for a lock or an election. Each client that holds the lock or waits
- * for it has one key, which is attached to the client's lease:
+ * The keys of the _candidates_ for a lock or an election. A candidate holds the lock or waits for
+ * it, and has one key, which is attached to its lease:
  *
  * ```text
  *   dkv's API    bookkeeping with the path   NAME / 00 LEASE HOLDER
