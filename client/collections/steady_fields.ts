@@ -9,8 +9,8 @@
  * checks don't wait.
  *
  * Without the wait, a transform that stamps the time would pass, and its record could never be
- * read. Two cases still pass: a clock with steps of more than a millisecond, and a transform that
- * stamps only some records, if the field has passed its check in another record.
+ * read. Some cases still pass, such as a clock with steps of more than a millisecond, and a
+ * transform that stamps only some records, if the field has passed its check in another record.
  *
  * @module
  */

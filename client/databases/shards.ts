@@ -20,9 +20,10 @@
  * number of shards, because `prefix`, `watch` and the order of calls need the shard of a key at
  * once.
  *
- * Each call carries the _name_ of its shard: the shard's `number`, how many shards the client knows
- * (`known`), and how many the database was created with (`base`). By that name, a shard sees
- * whether the client has missed one of its splits (`proto/formats/shard_layout.ts`).
+ * In a sharded database, a call carries the _name_ of its shard: the shard's `number`, how many
+ * shards the client knows (`known`), and how many the database was created with (`base`). By that
+ * name, a shard sees whether the client has missed one of its splits
+ * (`proto/formats/shard_layout.ts`).
  *
  * @module
  */

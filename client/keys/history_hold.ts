@@ -26,8 +26,9 @@ import type { Endpoints } from "../transport/endpoints.ts";
 import { type Call, callOf, type Endpoint } from "../transport/endpoint.ts";
 
 /**
- * The delay before a hold is taken. It is short enough for the lowest `historyMs`, the setting for
- * how long nodes keep the history. Each response says when to renew the hold.
+ * The delay before a hold is taken, except with `isPast`. It is short enough for the lowest
+ * `historyMs`, the setting for how long nodes keep the history. Each response says when to renew
+ * the hold.
  */
 const FIRST_CALL_MS = 250;
 /** The pause after a call that has failed. */

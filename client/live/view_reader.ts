@@ -9,8 +9,8 @@
  * Two reads are equal if they have the same id. An id is made of the whole request, and of the
  * identity of each schema that has a part in the answer.
  *
- * Before its first read, a run _pins_ a revision: it joins the revision of another view, or asks
- * the store for the current revision. All reads of the run see that revision.
+ * At its first read, a run _pins_ a revision: it joins the revision of another view, or asks the
+ * store for the current revision. All reads of the run see that revision.
  *
  * @module
  */

@@ -72,8 +72,8 @@ export type KeyProperty =
 const QUERIED = Symbol("queried");
 
 /**
- * Creates a comparison that holds if a query of an index would still return the same records. The
- * prefix of the index is the comparison's key.
+ * Creates a comparison that holds if a query of an index would still return the same records,
+ * unchanged. The prefix of the index is the comparison's key.
  *
  * @internal
  */

@@ -2,7 +2,7 @@
  * The builder that `atomic()` returns in the handler of a queue (`handler_run.ts`). A commit whose
  * check fails doesn't throw, and a handler completes its message by returning. So a handler that
  * ignores `ok` would complete its message without its writes, and nobody would notice. To prevent
- * that, the builder counts the failed commits whose `ok` the handler hasn't read
+ * that, the builder counts the failed commits with `complete` whose `ok` the handler hasn't read
  * ({@linkcode UnreadOutcomes}), and the run fails if there are any.
  *
  * @module

@@ -101,8 +101,8 @@ export class ShardShare implements Share {
   }
 
   /**
-   * Takes a response of a stream, whose request had the capacity `opened`. The response has
-   * `exhausted` while the shard has more jobs than its capacity lets it hand out.
+   * Takes a response of a stream, whose request had the capacity `opened`. Without `prefetch`, the
+   * response has `exhausted` while the shard has more jobs than its capacity lets it hand out.
    */
   receive(
     { messages, exhausted }: api.ListenResponse,

@@ -30,8 +30,8 @@ export class ClusterClock {
   }
 
   /**
-   * The latest time that the cluster can have at a value of `elapsedMs()`. Each jump since a node
-   * was last asked counts as time that has really passed.
+   * An estimate of the cluster's time at a value of `elapsedMs()`. Each jump since a node was last
+   * asked counts as time that has really passed.
    */
   latestAt(elapsedMs: number): number {
     return elapsedMs - this.#skippedMs + this.#offsetMs;

@@ -69,8 +69,8 @@ export class SharedRead<Result = Entry | null | undefined> {
     caller: Caller,
   ): Promise<Outcome> {
     const { signal } = caller;
-    // If the read times out before the caller does, the caller needs no timer of its own, and gets
-    // the read's error, which names the cause.
+    // If the read times out before the caller does, the caller needs no timer of its own. It reads
+    // again, or gets the read's error, which names the cause.
     const timeoutMs = endOf(this.#starter) <= endOf(caller)
       ? undefined
       : timeLeftMs(caller, performance.now());

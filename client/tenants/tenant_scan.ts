@@ -1,6 +1,7 @@
 /**
  * Reads the names of all tenants, or their records with one prefix (`ScanTenants` in
- * `proto/kvstore.proto`). It merges the pages of all shards, for `Tenants.list` and for migrations.
+ * `proto/kvstore.proto`). For `Tenants.list`, it merges the pages of all shards. For a migration,
+ * it reads one shard.
  *
  * @module
  */

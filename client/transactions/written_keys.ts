@@ -83,8 +83,8 @@ export class WrittenKeys<Item extends { readonly position: string }> {
 }
 
 /**
- * Calls `lookUp` for each item, a hundred at a time. The items are a run's writes, which can be
- * thousands. @internal
+ * Calls `lookUp` for each item, a hundred at a time. A run's writes can make thousands of items.
+ * @internal
  */
 export async function lookUpAll<Item>(
   items: readonly Item[],

@@ -1,8 +1,8 @@
 /**
  * One node as the client of one database sees it, and single attempts of calls to that node.
  * `node_choice.ts` chooses among these endpoints, and `endpoints.ts` repeats failed attempts. After
- * a failure, the client _avoids_ a node: it prefers other nodes until that node's status names a
- * leader again.
+ * a failure such as silence or a missing leader, the client _avoids_ a node: it prefers other nodes
+ * until that node's status names a leader again.
  *
  * @module
  */
