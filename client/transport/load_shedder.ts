@@ -9,8 +9,8 @@
  * no time for its second step, and each slow response would leave a write with an unknown outcome.
  * Each such write makes the store refuse the client's other writes in flight (`Session.givenUp`).
  *
- * The longest timeout of these late calls is the "missed timeout", by which the waits in an
- * overloaded line are measured.
+ * The longest timeout of a call that was late, or found the line full, is the "missed timeout", by
+ * which the waits in an overloaded line are measured.
  *
  * @module
  */

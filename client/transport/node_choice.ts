@@ -416,8 +416,8 @@ export class NodeChoice {
         found.isWitness = false;
         return found;
       }
-      // The login has failed because of the password, and not for lack of time, so the next login
-      // doesn't need a longer timeout.
+      // The login has failed because of the password or its function, and not because of a slow
+      // node, so the next login doesn't need a longer timeout.
       if (this.connections.loginFailure !== null) logins = 0;
       const isLast = rounds >= OUTNUMBERED_ROUNDS_MAX;
       if (isLast && this.connections.cluster.isOutnumbered) throw this.reason;

@@ -23,8 +23,8 @@ import {
 /** How long the first attempt of a call waits for a silent node; doubled with each attempt. */
 export const ATTEMPT_MS = 1500;
 /**
- * After this many attempts, the responses that arrive on a call's connection no longer start its
- * timeout again. A call that fails each time would otherwise never end in a busy client.
+ * After this many attempts, a call's timeout no longer starts again just because its connection is
+ * busy. A call that fails each time would otherwise never end in a busy client.
  */
 export const PATIENT_ATTEMPTS_MAX = 3;
 

@@ -1,6 +1,6 @@
 /**
  * Replaces `runtime.ts` in the bundle for browsers and edge runtimes, which have only `fetch`.
- * `runtime.ts` describes what each function is for.
+ * `runtime.ts` describes what most of the functions are for.
  *
  * @module
  */

@@ -2,8 +2,8 @@
  * The messages of `Cluster.Backup` in `proto/kvstore.proto`, as the command line and other nodes
  * send and receive them.
  *
- * The request for an incremental backup has a _cursor_ for each group, which says where the group's
- * previous section has ended.
+ * The request for an incremental backup has a _cursor_ for each group that has a previous section.
+ * The cursor says where that section has ended.
  *
  * @module
  */

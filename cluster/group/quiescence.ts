@@ -170,8 +170,8 @@ export class Quiescence {
     // A silent follower on a connected node may be unable to reach this leader. That follower
     // would campaign, and without heartbeats, the other followers would soon vote for it.
     const isDown = (id: MemberId) => !this.#options.outputs.isReachable(id);
-    // `dueLogMs` is finite while a lease or a delivery can run out, for which the leader must keep
-    // writing the log time (`log_clock.ts`).
+    // `dueLogMs` is finite while a lease can run out, for which the leader must keep writing the
+    // log time (`log_clock.ts`).
     return !isJoint(configuration) && this.#hasNothingPending &&
       store().timers.dueLogMs === Infinity && !leadership.needsTransferee &&
       [...core.progress()].every(([id, { isActive, match }]) =>

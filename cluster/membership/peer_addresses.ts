@@ -12,7 +12,7 @@
  *   the configuration file          nodes that are not members, and were not removed: they may join
  * ```
  *
- * The first source doesn't count for an address that is _stale_: it was stored before this data
+ * The first source doesn't count for an address that is _stale_: it was stored before a node's data
  * directory was moved or copied (`stale_addresses.ts`). Such an address counts again once its node
  * connects and names it, or an operator gives it again.
  *
