@@ -11,8 +11,8 @@
  * entry late.
  *
  * A _thrifty_ flush also saves messages: it sends new entries only to the _prompt_ followers, which
- * were in the last majority that committed an entry. `cluster/group/thrifty_sends.ts` decides when
- * the commit index and the entries may wait.
+ * were in the last majority that committed an entry, and to followers that are behind.
+ * `cluster/group/thrifty_sends.ts` decides when the commit index and the entries may wait.
  *
  * @module
  */
@@ -536,8 +536,8 @@ export class Leader {
         configuration: leaveJoint(configuration),
       });
     } else if (!isVoter(configuration, id)) {
-      // Tell the voter with the longest log to campaign at once, so that the group doesn't wait for
-      // an election timeout.
+      // Tell the active voter with the longest log to campaign at once, so that the group doesn't
+      // wait for an election timeout.
       const transferee = this.#mostAdvancedVoter();
       if (transferee !== null) {
         this.#host.outbox.send(transferee, { type: "timeoutNow" });

@@ -9,9 +9,9 @@
  *
  * The client's pace drives every step, so a backup has only a few pages in memory.
  *
- * An _incremental_ backup, as `dkv backup --follow` asks for, has only changes. Its request has a
- * _cursor_ for each group, which says where the group's last section has ended. A request without
- * cursors gets a full backup.
+ * An _incremental_ backup, as `dkv backup --follow` asks for, has only the changes of a group, if
+ * the replica still has them all. Its request has a _cursor_ for each group, which says where the
+ * group's last section has ended. A request without cursors gets a full backup.
  *
  * While a node applies more than 200 writes a second, it sends a full backup more slowly to leave
  * room for them (`replica_reader.ts`).

@@ -1,6 +1,6 @@
 /**
  * Runs the reads of one replica, for all client protocols. Every read passes the gate
- * (`cluster/group/read_gate.ts`), where it waits until the replica is current, and gets its
+ * (`cluster/group/read_gate.ts`), where it waits until the replica is current enough, and gets its
  * _views_: what it may see of the replica. It gets its time and memory from the node's `ReadQueue`.
  * The methods differ only in the shape of the result:
  *

@@ -3,9 +3,9 @@
  * `CLIENT/SEQUENCE/DONE_BELOW`, such as `c0ffee/7/5`. A client that has given up writes appends
  * their number, as in `;given-up=2`. The log index `since` comes last, as in `;since=81`.
  *
- * The client has the results of all its writes below `DONE_BELOW`. `since` is a log index that was
- * applied before the write's first attempt. The message `WriteId` in `proto/kvstore.proto` explains
- * what the store does with each field.
+ * The client has the result of each write below `DONE_BELOW`, or has given that write up. `since`
+ * is a log index that was applied before the write's first attempt. The message `WriteId` in
+ * `proto/kvstore.proto` explains what the store does with each field.
  *
  * @module
  */

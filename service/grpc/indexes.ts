@@ -1,7 +1,7 @@
 /**
  * The handlers of the gRPC service `Indexes`, which manages and queries the secondary indexes of
- * records. `proto/kvstore.proto` describes each method. The handlers only pass their requests on to
- * the database's `KeyValueService` (`../key_value_service.ts`).
+ * records. `proto/kvstore.proto` describes each method. The handlers pass their requests on to the
+ * database's `KeyValueService` (`../key_value_service.ts`).
  *
  * @module
  */

@@ -1,8 +1,8 @@
 /**
  * The streams of the service `Queues`: `Listen` sends a listener its messages, and `WatchMessage`
- * follows one message until its job ends. The store chooses the messages of a listener
- * (`store/queues/listeners.ts`). So a stream only reads what its replica has applied, on any node,
- * and losing the stream loses nothing.
+ * follows one message until it is completed, dead or removed. The store chooses the messages of a
+ * listener (`store/queues/listeners.ts`). So a stream only reads what its replica has applied, on
+ * any node, and losing the stream loses nothing.
  *
  * @module
  */
@@ -51,8 +51,8 @@ export function messagesBytes(messages: readonly api.QueueMessage[]): number {
 
 /**
  * Serves a call of `Listen`. The first response has no messages. The field `exhausted` of a
- * response is set while the shard has more messages than the listener has capacity for
- * (`ListenResponse` in kvstore.proto).
+ * response is set while the shard has more messages than a listener without `prefetch` has capacity
+ * for (`ListenResponse` in kvstore.proto).
  */
 export async function* listen(
   target: QueueCall,

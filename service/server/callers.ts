@@ -1,6 +1,6 @@
 /**
- * Tells who has made a call, and how long that caller will wait. `handler.ts` gives both to each
- * handler, as the options that the services take.
+ * Tells who has made a call, and how long that caller will wait. `handler.ts` gives both to unary
+ * handlers and to generators of streams, as the options that the services take.
  *
  * @module
  */

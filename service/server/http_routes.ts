@@ -1,8 +1,8 @@
 /**
  * Chooses the _route_ that serves a plain HTTP request, which is any request but a call of gRPC
- * itself, and first refuses requests from the web pages of other servers. `node_routes.ts` lists a
- * node's routes: for JSON and Deno KV clients, monitoring tools and load balancers. The same routes
- * work over HTTP/1.1 and HTTP/2.
+ * itself, and first refuses requests from the web pages of other servers, except gRPC-Web from
+ * `httpOrigins`. `node_routes.ts` lists a node's routes: for JSON and Deno KV clients, monitoring
+ * tools and load balancers. The same routes work over HTTP/1.1 and HTTP/2.
  *
  * @module
  */
