@@ -79,8 +79,8 @@ export async function configure(
 ): Promise<void> {
   const { flags } = cli;
   const before = await queue.settings();
-  // The call below writes all defaults again. A tenant's queue must not write the inherited ones,
-  // or they would become its own, and later changes of the declaration wouldn't reach it.
+  // Changing one default writes all of them again. A tenant's queue must not write the inherited
+  // ones, or they would become its own, and later changes of the declaration wouldn't reach it.
   const own = "ownDefaults" in queue
     ? await queue.ownDefaults()
     : before.defaults;

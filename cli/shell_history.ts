@@ -1,6 +1,6 @@
 /**
  * The history of the interactive shell (`shell.ts`), in memory and in a file that only its owner
- * may read. It keeps only the lines that have run as a command, and leaves out every line that may
+ * may read. It keeps only the lines that have run as a command, and leaves out lines that seem to
  * contain a password or a token.
  *
  * @module

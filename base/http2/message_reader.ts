@@ -59,7 +59,7 @@ export class MessageReader {
   allocator: Allocator = allocate;
   /**
    * The server sets this while flow control holds the sender back. The reader then reserves little
-   * memory for the rest of the message, which won't arrive soon.
+   * memory for the rest of the message, which is at least a round trip away.
    */
   isThrottled = false;
   readonly #bytesMax: number;

@@ -1,7 +1,7 @@
 /**
  * The command `queue`: shows queues with their messages, listeners and schedules, and changes them.
  *
- * A _dead letter_ is a message whose retries have all failed, and a _schedule_ enqueues a message
+ * A _dead letter_ is a failed message that dkv no longer retries. A _schedule_ enqueues a message
  * at regular times. A `Queue` is one queue, and `TenantQueues` is a declaration: the queue of one
  * name in all tenants, which `--all-tenants` selects.
  *

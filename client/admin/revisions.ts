@@ -2,8 +2,8 @@
  * Reads, raises and compacts the revisions of all shards, for exports, imports and
  * {@linkcode Admin.compactAll}.
  *
- * To _raise_ a revision is to make it jump ahead. An import does that, so that no revision of the
- * exported cluster is used a second time.
+ * To _raise_ a revision is to make it jump ahead. An import does that in an unused database, so
+ * that no revision of the exported cluster is used a second time.
  *
  * @module
  */
