@@ -86,7 +86,7 @@ export class Timers {
 
   /**
    * The log time at which the next lease expires; null if none does. Leases that have run out, and
-   * only wait for their delete (`deletes/expiry.ts`), don't count.
+   * only wait for their delete (`deletes/expiry.ts`), count only while a command is paused.
    */
   get nextLeaseDeadlineMs(): number | null {
     if (this.#store.restore.isLoading) return null;

@@ -24,7 +24,7 @@
  *   expire later in the current minute, and looks at each record of an index that has an expired
  *   record.
  * - A command whose expired keys exceed one batch waits on its node until the whole backlog is
- *   gone. For a query, that happens only with over 2,000 records. If the clocks are set back during
+ *   gone. For a query, that usually takes over 2,000 records. If the clocks are set back during
  *   a backlog, writes with short TTLs wait, too.
  * - The keys of a lease aren't hidden: as in etcd, reads find them until their turn has come.
  *

@@ -3,8 +3,8 @@
  * keys of queues, locks and secondary indexes, and without the foreign keys that a split has given
  * to another shard. A status would otherwise show them as data.
  *
- * Only its hash tells whether a key is foreign. So after a split, a _search_ passes all keys in
- * steps. Until it has ended, samples estimate the rest.
+ * Only the hash of its shard key tells whether a key is foreign. So after a split, a _search_
+ * passes all keys in steps. Until it has ended, samples estimate the rest.
  *
  * @module
  */

@@ -4,10 +4,10 @@
  * rows from the file, which follows a compaction.
  *
  * Each record of the queue has the position of a row, and the lowest compact revision that removes
- * it. The records are nearly sorted: a delete is due one revision later than the puts that its
- * revision replaces, so a record's revision is at most one below the revision of an earlier record.
- * The deleted entry of a secondary index has no row, and so the position 0, followed by the length
- * of its key.
+ * it. The records are nearly sorted: the row of a delete is due one revision later than the puts
+ * that its revision replaces, so a record's revision is at most one below the revision of an
+ * earlier record. The deleted entry of a secondary index has no row, and so the position 0,
+ * followed by the length of its key.
  *
  * @module
  */

@@ -8,7 +8,7 @@
  * pages of their own, the _overflow pages_.
  *
  * Each branch of a run has a _summary_ of its children: by how many keys they change the count,
- * their newest revision, and whether any of their keys exists now or existed before the layer.
+ * their newest revision, and whether any of their keys exists before or after the layer.
  *
  * @module
  */

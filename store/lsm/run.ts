@@ -9,8 +9,8 @@
  * ```
  *
  * The leaves have the _items_: the keys with their versions. A _segment_ is a branch of the lowest
- * level, with about 64 leaves and two Bloom filters (`bloom_filter.ts`). It is unrelated to the
- * segments of the journal. So an insert, and its check of a unique index, rarely read a leaf.
+ * level, with about 64 leaves and two Bloom filters (`bloom_filter.ts`). So an insert, and its
+ * check of a unique index, rarely read a leaf. These segments are unrelated to the journal's.
  *
  * @module
  */

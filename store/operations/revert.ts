@@ -4,7 +4,7 @@
  *
  * The command brings that transaction along. It changes each key only if the key's comparison
  * holds, and the store makes that comparison false for a key that was written after `toRevision`.
- * Such a key is "spared".
+ * Such a key is "spared". The delete at the end of a TTL doesn't count as a write.
  *
  * @module
  */

@@ -3,8 +3,8 @@
  * are sorted in each state, and what else follows from a head alone.
  *
  * `MessageHead` in `proto/entry.proto` explains the fields, and `messages.ts` the states. A
- * message's "turn" is a number from the store's sequence, which sorts the message among the
- * messages in the same state.
+ * message's "turn" is a number from the store's sequence, by which most orders in `ORDER` sort
+ * messages. The orders of blocked and of running messages ignore it.
  *
  * @module
  */

@@ -38,7 +38,7 @@ const KEY_BYTES_MAX = 96;
 
 /**
  * The span of a single delete. All keys of queues share one span: no watch needs them, and the
- * summary would otherwise keep the ids of jobs.
+ * summary would otherwise keep the names of queues and schedules.
  */
 export function spanOf(key: Key, revision: number): DeletedSpan {
   if (key.startsWith(QUEUE_KEYS)) return spanBelow(QUEUE_KEYS, revision);
