@@ -280,7 +280,10 @@ function pause({ cluster, process }: Machine, ms: number): number {
 function mayLoseFile({ cluster, machine, group }: Target): boolean {
   // The node runs for a while before it loses its directory, and might receive an only replica.
   const isSafe = group === cluster.main
-    ? cluster.mayLose(machine) &&
+    ? cluster.canRejoin(machine) &&
+      cluster.liveGroups.every((one) =>
+        one.mayLose([machine], { isLater: true })
+      ) &&
       cluster.plan.databases.every(({ replicas }) => replicas > 1)
     : group.mayLose([machine]);
   const { isUp, member } = group.on(machine);

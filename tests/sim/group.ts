@@ -218,19 +218,29 @@ export class SimGroup {
     );
   }
 
-  /** True if the group is certain to keep a majority without the data of these machines. */
-  mayLose(machines: readonly Machine[]): boolean {
+  /**
+   * True if the group is certain to keep a majority without the data of these machines. With
+   * `isLater`, they keep running for a while before they lose their data.
+   */
+  mayLose(machines: readonly Machine[], { isLater = false } = {}): boolean {
     const configurations = this.#configurations;
     const placed = this.cluster.catalogue?.group(this.id)?.replicas
       .map(({ id }) => id) ?? [];
     // A learner may be promoted before its loss is noticed.
-    const lost = [...new Set([...configurations.flatMap(membersOf), ...placed])]
-      .filter((member) =>
-        !this.isIntact(member, machines) || this.#isOnLeavingHost(member)
-      );
+    const all = [...new Set([...configurations.flatMap(membersOf), ...placed])];
+    const lost = all.filter((member) =>
+      !this.isIntact(member, machines) || this.#isOnLeavingHost(member)
+    );
+    // The balancer may move a replica to a node whose damage nobody has noticed yet.
+    const hosts = all.map((member) => this.hosts.get(member));
+    const doomed = this.cluster.machines.filter((one) =>
+      this !== this.cluster.main && !hosts.includes(one.member ?? "") &&
+      (one.directory.isDamaged || (isLater && machines.includes(one)))
+    );
+    const losses = lost.length + doomed.length;
     return configurations.flatMap((one) => [one.voters, one.votersOutgoing])
       .concat([placed])
-      .every(({ length }) => length === 0 || 2 * lost.length < length);
+      .every(({ length }) => length === 0 || 2 * losses < length);
   }
 
   /** A replica is as good as lost once the removal of its host is in a log of `default`. */
