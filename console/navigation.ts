@@ -40,18 +40,21 @@ export function usePlace(): ConsolePlace {
   useLayoutEffect(() => {
     // A page can't cancel a change of its URL, only go back to the entry of the browser's history
     // that it came from. So each entry gets its position as its state; a new entry has none.
-    let shown = { place, hash: location.hash, position: positionOfEntry(0) };
-    addEventListener("popstate", () => {
+    let entry = { hash: location.hash, position: positionOfEntry(0) };
+    let shown = { place, position: entry.position };
+    const noteEntry = () => {
       // A link to the current URL replaces the entry, and drops its state.
-      if (location.hash === shown.hash) positionOfEntry(shown.position);
-    });
+      const { hash } = location, step = hash === entry.hash ? 0 : 1;
+      return entry = { hash, position: positionOfEntry(entry.position + step) };
+    };
+    // `hashchange` comes later. By then, a busy page may have made another entry.
+    addEventListener("popstate", noteEntry);
     addEventListener("hashchange", () => {
-      const place = currentPlace();
-      const position = positionOfEntry(shown.position + 1);
+      const place = currentPlace(), { position } = noteEntry();
       if (editedIn(place) !== editedIn(shown.place) && !mayLeave()) {
         return history.go(shown.position - position);
       }
-      shown = { place, hash: location.hash, position };
+      shown = { place, position };
       setPlace(place);
     });
   }, []);

@@ -19,18 +19,20 @@ async function buttonsWith(tab: Tab, text: string): Promise<string[]> {
 }
 
 /**
- * Waits until an expression is true in a page. Playwright loses track of a page that comes from the
+ * Evaluates an expression in a page. Playwright loses track of a page that comes from the
  * back/forward cache, so this asks Chromium itself.
  */
-async function until(page: Page, expression: string): Promise<void> {
+async function isTrue(page: Page, expression: string): Promise<boolean> {
   const session = await page.context().newCDPSession(page);
-  await eventually(expression, async () => {
-    // The evaluation fails while the page is being replaced.
-    const response = await session.send("Runtime.evaluate", { expression })
-      .catch(() => null);
-    return response?.result.value === true;
-  });
+  // The evaluation fails while the page is being replaced.
+  const response = await session.send("Runtime.evaluate", { expression })
+    .catch(() => null);
   await session.detach();
+  return response?.result.value === true;
+}
+
+async function until(page: Page, expression: string): Promise<void> {
+  await eventually(expression, () => isTrue(page, expression));
 }
 
 const SHOWS_FORM = `document.querySelector(".sign-in") !== null`;
@@ -48,6 +50,8 @@ export const MISHAPS: Scenarios = {
     const leave = async (page: Page) => {
       await run(page, `location.assign("/static/icon.svg")`);
       await until(page, `location.pathname === "/static/icon.svg"`);
+      // A navigation from a page that is still loading would replace that page in the history.
+      await until(page, `document.readyState === "complete"`);
     };
     await tab.go("keys?key=secret");
     await tab.signIn("root", "secret");
@@ -81,10 +85,14 @@ export const MISHAPS: Scenarios = {
     assertMatch(await responseTo(tokens[0]!, "node2"), /grpc-status: ?0/);
     await leave(away);
     // The control: Back shows the very page that was left, with all that it has in memory.
-    await run(page, "globalThis.isKept = true");
-    await leave(page);
-    await run(page, "history.back()");
-    await until(page, "globalThis.isKept");
+    // Chromium may drop such a page at any time, and then loads the page again.
+    await eventually("a page from the back/forward cache", async () => {
+      await run(page, "globalThis.isKept = true");
+      await leave(page);
+      await run(page, "history.back()");
+      await until(page, SHOWS_SECRET);
+      return await isTrue(page, "globalThis.isKept");
+    });
     await leave(page);
     await run(page, `location.assign("${place}")`);
     await until(page, SHOWS_SECRET);
@@ -266,7 +274,13 @@ export const MISHAPS: Scenarios = {
 
   async "mishap: type in the editor, and leave"({ kv, tab }) {
     for (const key of ["memo/a", "memo/b"]) await kv.put(key, `text of ${key}`);
-    await tab.go("keys?key=memo/b");
+    await tab.go("keys");
+    await tab.see("New key");
+    // A busy page handles no `hashchange` between two clicks.
+    await tab.page.evaluate(
+      `for (const name of "ba") location.hash = "#/keys?key=memo/" + name`,
+    );
+    await tab.page.waitForURL(/memo\/a$/);
     await edit(tab, { key: "memo/a", text: "unsaved" });
     const other = tab.page.locator(".tree").getByRole("link", { name: /^b / });
     const leaving = [

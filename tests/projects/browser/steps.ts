@@ -26,7 +26,10 @@ export async function edit(
   tab: Tab,
   { key, text }: { key: string; text: string },
 ) {
-  await tab.go(`keys?key=${key}`);
+  // A second visit would add an entry to the browser's history.
+  if (!tab.page.url().endsWith(`/keys?key=${key}`)) {
+    await tab.go(`keys?key=${key}`);
+  }
   await tab.see(key, tab.page.locator("h2"));
   await tab.press("Edit");
   await tab.page.getByRole("textbox", { name: "Value" }).press("Control+a");
