@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "80db3f731366cb2604be7c340a1f87deb1f76b769b0c8b927c67713eae4f7b92";
+export const SOURCES_HASH: string = "671f3f90406d079ff02e7e52ea0bee545b8141908a7d4600c9816f4d70bb3d6e";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `
