@@ -9,7 +9,7 @@ import { outcomeOf } from "../harness/outcome.ts";
 
 /** See `CANNOT_INSTALL` in `run.ts`, which needs more permissions than this test has. */
 const CANNOT_INSTALL = 9;
-const NEWEST = "2.9.10";
+const NEWEST = "2.9.11";
 
 needs(
   CLUSTER_NEEDS,

@@ -234,7 +234,7 @@ describe.each(["default", "sharded"])("the database %s", (database) => {
     );
   });
 
-  test.each([[2, Cacheable2], [3, Cacheable]])(
+  test.each([[2, Cacheable2], [4, Cacheable]])(
     "cacheable %i",
     async (_, Cache) => {
       const { client } = await open();
