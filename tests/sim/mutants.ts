@@ -2572,7 +2572,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "discarded-id-used-again",
-    seed: 16,
+    seed: 43,
     options: "--groups 1 --indexes",
     what: "a new index takes over the entries that a dropped index has left",
     file: "store/indexes/lifecycle.ts",
