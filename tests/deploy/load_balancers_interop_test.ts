@@ -86,7 +86,11 @@ async function watchAndLock(kv: Client) {
   };
 }
 
-async function otherClients({ cluster, balancer, stack }: Setup) {
+/** Call it before the first reload: etcdctl exits if its login outlasts the short idle timeout. */
+async function otherClients(
+  { cluster, balancer, stack }: Setup,
+  admin: Client,
+) {
   const ca = cluster.path("data/certs/ca/ca.crt");
   const fronts = [balancer.tcp, balancer.grpc];
   const watches = fronts.map((address) =>
@@ -103,6 +107,8 @@ async function otherClients({ cluster, balancer, stack }: Setup) {
       }),
     )
   );
+  await admin.put("go", "before");
+  for (const watch of watches) await watch.waitForLine("before", 60_000);
   const token = await addTokenUser(cluster);
   const options = { args: [`https://${balancer.denoKv}`], ca, token };
   const watcher = stack.use(start("watcher.js", options));
@@ -162,7 +168,7 @@ async function prepare({ cluster, balancer, stack }: Setup) {
 async function checkLimits(name: Program, setup: Setup): Promise<void> {
   const { cluster, balancer } = setup;
   const { process } = balancer;
-  const { connectTcp, connectGrpc } = await prepare(setup);
+  const { admin, connectTcp, connectGrpc } = await prepare(setup);
   const tcp = await connectTcp(), grpc = await connectGrpc();
   const clients = [tcp, grpc];
 
@@ -190,8 +196,8 @@ async function checkLimits(name: Program, setup: Setup): Promise<void> {
   }
 
   const checks = await Promise.all(clients.map(watchAndLock));
+  checks.push(await otherClients(setup, admin));
   await balancer.reload();
-  checks.push(await otherClients(setup));
   let timeouts = 0;
   process.follow((line) => timeouts += Number(TIMED_OUT[name].test(`${line}`)));
   await eventually("quiet watches time out", () => timeouts >= 6);
