@@ -31,8 +31,10 @@ export function declaredPath(name: string): Key {
 
 export class ShardRoute implements ListenerRoute {
   readonly queue: Key;
+  /** The queues of all tenants in the shard share this route. */
   readonly isShared = true;
   readonly streams: ListenerRoute["streams"];
+  /** Sends the renewals of the listener's lease to the shard, or after a split, to its heirs. */
   readonly leaseOwner: Owner;
   /** These requests have no prefix. */
   readonly #requests: Requests;
@@ -58,6 +60,8 @@ export class ShardRoute implements ListenerRoute {
           { ...options, target: ALL_KEYS },
           ({ endpoints }, left) => call(endpoints, left),
         );
+        // Each heir has a result, but a renewal returns nothing, so the first result is enough.
+        // `across` throws if the renewal fails in any heir.
         return result!;
       },
     });
@@ -96,6 +100,7 @@ export class ShardRoute implements ListenerRoute {
     return this.#shard.endpoints
       .write(KEY_VALUE_TRANSACT, { compares: [], then, else: [] }, {
         signal,
+        // This write takes no turn. The flag only makes a client that is closing still send it.
         hasTurn: true,
       });
   }

@@ -79,16 +79,29 @@ export class Timeout implements WholeCall {
     return this.#whole?.calledMs ?? this.start.endMs;
   }
 
+  /**
+   * The length of a fixed timeout; Infinity for a patient timeout. `send_window.ts` uses the length
+   * to limit the calls in flight, and `load_shedder.ts` to choose which calls to refuse. A step
+   * reports the length of its whole call, because the step's `ms` is only the time that was left.
+   */
   get fixedMs(): number {
     if (this.isPatient) return Infinity;
     const wholeMs = this.#whole?.fixedMs ?? Infinity;
     return wholeMs < Infinity ? wholeMs : this.ms;
   }
 
+  /**
+   * True once the call or one of its steps has joined a line (`line.ts`). The call's further steps
+   * may then exceed the client's limit on memory, so that new calls don't crowd them out.
+   */
   get isAdmitted(): boolean {
     return this.#whole?.isAdmitted ?? this.#isAdmitted;
   }
 
+  /**
+   * True once the store has answered a step. Only then would a refusal waste work of the store, so
+   * `load_shedder.ts` no longer refuses the call just to keep a line short.
+   */
   get hasBegun(): boolean {
     return this.#whole?.hasBegun ?? this.#isAnswered;
   }
@@ -103,6 +116,7 @@ export class Timeout implements WholeCall {
     return this.start.endMs < Infinity ? this.endMs - nowMs : this.ms;
   }
 
+  /** A line calls this method when the call joins that line. */
   admit(): void {
     this.#isAdmitted = true;
     this.#whole?.admit();
@@ -138,6 +152,8 @@ export function continued<Options extends object>(
 const EARLIER_CALL: WholeCall = {
   isPatient: true,
   fixedMs: Infinity,
+  // A line refuses a patient call that was made too long after the line's first call joined
+  // (`Line.refusalOfNew`). With -Infinity, a further request is never refused for that reason.
   calledMs: -Infinity,
   isAdmitted: true,
   hasBegun: true,

@@ -259,6 +259,7 @@ export class Bootstrap {
     const data = this.#options.data();
     const self = {
       ...identity,
+      // The answers and `#seen` have only hashed incarnations, so a raw one would never match.
       incarnation: digestOf(identity.incarnation),
       absent,
       seen: new Map(
@@ -379,6 +380,8 @@ export class Bootstrap {
     const { config, identity, data } = this.#options;
     // Leave half of the time for the response.
     const timeoutMs = Math.max(1, Math.min(leftMs, ANSWER_MS_MAX) / 2);
+    // A program that knows a raw incarnation can pose as its node. So this node stores and reports
+    // only SHA-256 hashes of incarnations, and hashes the asking node's incarnation to compare it.
     const question = { hello: withDigest(hello), timeoutMs, respond };
     const { nodeId, clusterName } = hello;
     if (clusterName !== config.cluster) {
@@ -410,6 +413,7 @@ export class Bootstrap {
     const { known } = this.#options;
     const { nodeId, incarnation } = asking;
     const data = this.#options.data();
+    // `answer` has hashed `incarnation`. `known.founders` and `known.positionOf` use hashes, too.
     const isInitialMember = known.founders.get(nodeId) === incarnation;
     const members = data === null
       ? [...known.founders.keys()]
@@ -426,7 +430,10 @@ export class Bootstrap {
       // asking node why it can't join.
       const joinRefusal = isLed ? now!.refusalToReplace(nodeId) : "";
       respond({
+        // Anyone may ask, so the cluster id stays blank. A node without a leader may let an unknown
+        // node connect if that node has the cluster id (`peer_addresses.ts`).
         hello: { ...withDigest(this.#hello()), clusterId: "" },
+        // Only a founder needs this list, to start as a member (`start_decision.ts`).
         founders: Array.from(
           isInitialMember ? known.founders : [],
           ([nodeId, incarnation]) => ({ nodeId, incarnation }),
