@@ -4,6 +4,13 @@
  * output, and that the write must keep (`unknown_fields.ts`). A field is recognized by its name and
  * its value, so a misspelled field doesn't pass for a stored field.
  *
+ * For example, the schema knows only `id`, and the store has `[{ id: 1, note: "a" }, { id: 2 }]`:
+ *
+ * - An update reverses the array. `movedFields` finds `note` in the second element, and the write
+ *   keeps it there.
+ * - An update returns `[{ id: 2 }, { id: 1 }]`. `rebuiltField` finds that `note` would be lost
+ *   although its element is still there, and the write is refused.
+ *
  * @module
  */
 
@@ -53,7 +60,10 @@ export function movedFields(
  * @internal
  */
 export function rebuiltField(
-  old: OldValue & { value: unknown },
+  old: OldValue & {
+    /** What a read returns: the schema's output together with the unknown fields. */
+    value: unknown;
+  },
   { input, vacated, moved }: {
     input: unknown;
     /** The stored unknown fields that `input` doesn't have at the same path. */
