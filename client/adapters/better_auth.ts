@@ -108,6 +108,8 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
         config: {
           adapterId: "dkv",
           transaction: attempt ? false : transaction,
+          // With serial ids, Better Auth has made a foreign key a number, although the type of its
+          // field is "string". `toStored` would turn that number back into text.
           customTransformInput: (
             { data, fieldAttributes: { type, references } },
           ) => references?.field === "id" ? data : toStored(data, type),
@@ -118,6 +120,7 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
       run: (adapter: DBTransactionAdapter) => Promise<Result>,
     ): Promise<Result> {
       const database = await open();
+      // A transaction that finds an index missing runs again, and would repeat the program's hooks.
       await database.call(() => database.untilIndexed());
       let restore: (() => void) | undefined;
       let deletion: Deletion | undefined;
@@ -219,8 +222,9 @@ function toStored(value: unknown, type: unknown): unknown {
 
 /**
  * One run of a transaction. Better Auth wraps each deletion of a user in a transaction of its own,
- * so a user with too many tokens could never be deleted. An attempt recognizes that transaction,
- * whose cascade may then be divided, as outside of a transaction.
+ * so a user with too many dependent rows, such as tokens, could never be deleted. An attempt notes
+ * its deletes and updates, to recognize that transaction. If the transaction is too large, the
+ * dependent rows can then go in batches of their own (`better_auth_batches.ts`).
  */
 class Attempt {
   readonly tx: Tx;
@@ -350,6 +354,7 @@ class Statements implements CustomAdapter {
   }
 
   async delete(call: Call<"delete">): Promise<void> {
+    // An empty filter would match every row of the table.
     if (call.where.length > 0) await this.#delete(call);
   }
 

@@ -27,8 +27,9 @@ export interface FinishesOptions {
 }
 
 /**
- * Makes a failure use up no retry. If the listener has lost the permission to report the failure,
- * the job has probably failed for lack of that permission, too.
+ * Makes a failure use up no retry: the store counts none for a finish with `retryAfterMs`. If the
+ * listener has lost the permission to report the failure, the job has probably failed for lack of
+ * that permission, too.
  */
 function keepingRetry(finish: Finish): Finish {
   const usesRetry = finish.errors.length > 0 && !finish.giveUp;
@@ -51,6 +52,7 @@ export class Finishes {
     this.#options = options;
   }
 
+  /** The finish that has waited longest for the store; undefined if no finish waits. */
   get oldest(): Finish | undefined {
     return this.#pending.values().next().value;
   }
