@@ -12,7 +12,8 @@
  * ```
  *
  * So the check compares the keys of the revision at which it ends, and holds up no compaction. It
- * goes backwards, because logs and deadlines grow at their ends, faster than a check reads.
+ * goes backwards, because a range with rising keys, such as a program's log or the store's list of
+ * deadlines, can grow at its end faster than a check reads.
  *
  * @module
  */
@@ -44,8 +45,9 @@ interface Check {
 }
 
 /**
- * A version with nothing but its key. Derived keys and the entries of secondary indexes count for a
- * sum in this form, because their deletes don't know the version that they must subtract.
+ * A version with nothing but its key. The entries of secondary indexes count for a sum in this
+ * form, and so do the _derived keys_, which list keys by deadline or by lease (`derived_keys.ts`).
+ * Their deletes don't know the version that they must subtract.
  */
 export function onlyKey(key: Key): KeyVersion {
   return bareVersion(key, { exists: true, revision: 0 });
@@ -145,7 +147,10 @@ export class KeySum {
     return span;
   }
 
-  /** True if the reads that trust the Bloom filters find the version that an iterator has found. */
+  /**
+   * True if a lookup finds the version that an iterator has found. The lookup trusts both Bloom
+   * filters of a layer, for keys and for prefixes, so it reveals a filter that lacks the key.
+   */
   #isFound(newest: KeyVersion): boolean {
     const found = this.#options.reader.newestByBothFilters(newest.key);
     return found !== null && hashOfVersion(found) === hashOfVersion(newest);

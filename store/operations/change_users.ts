@@ -15,6 +15,7 @@ export const CHANGE_USERS: CommandDefinition<ChangeUsers, "done"> = {
   footprint: ({ change }) => ({
     type: "administer",
     action: "change users and roles",
+    // A full disk refuses the changes that may add to the state, but still lets access be removed.
     grows: !/^(delete|revoke)/.test(change.type),
   }),
 
@@ -26,7 +27,10 @@ export const CHANGE_USERS: CommandDefinition<ChangeUsers, "done"> = {
   },
 };
 
-/** The database that a change gives access to, which must exist. */
+/**
+ * The database that a change gives access to, which must exist. An access token without
+ * `isInCatalogue` is for data inside `default`, so the catalogue needn't have its database.
+ */
 function databaseOf(change: UserChange): string | undefined {
   if (change.type === "grantPermission") return change.permission.database;
   if (change.type === "addUser") return change.database;

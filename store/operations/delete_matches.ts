@@ -104,7 +104,10 @@ function checkSeen({ keys }: SeenMatches, { prefix }: Index): void {
   );
 }
 
-/** The records that a query has returned, with null for each that has changed since. */
+/**
+ * The records that a query has returned, with null for each that has changed since. For a null,
+ * `deleteBatch` deletes nothing, but may pause, so that a long search doesn't block the node.
+ */
 function* unchanged(
   { keys, revision }: SeenMatches,
   mvcc: Mvcc,
@@ -118,8 +121,8 @@ function* unchanged(
 }
 
 /**
- * The record of each entry in the ranges, with null after each range. The caller may delete keys
- * between two records.
+ * The record of each entry in the ranges. A null follows each range, so that the caller can pause
+ * even among many empty ranges. The caller may delete keys between two records.
  */
 function* recordsIn(
   ranges: readonly Range[],

@@ -18,6 +18,10 @@
  *   absent       keep, set                      error
  * ```
  *
+ * `keep` lets a request change just the TTL or the lease. `touch` is like `keep`, but its result
+ * has no value, so it needs no permission to read the key. A `lease` here is the id of a lease, or
+ * the encoded deadline of a key with a TTL (`proto/formats/deadline.ts`).
+ *
  * Decimal numbers must be in canonical form, as in Redis: no `+`, no `-0`, no leading zeros and no
  * whitespace. This way, equal numbers have equal values, and other text isn't mistaken for a
  * counter.

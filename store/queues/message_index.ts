@@ -80,9 +80,15 @@ export interface MessageIndexParts {
 export class MessageIndex {
   /** Finds queues and timers in memory. */
   readonly heads: HeadReader;
-  /** Whoever moves a queue in its line must call {@linkcode saveState} in the same log entry. */
+  /**
+   * For each declaration, its _line_: the queues of the tenants that wait for its listeners.
+   * Whoever moves a queue in its line must call {@linkcode saveState} in the same log entry.
+   */
   readonly lines: TenantLines;
-  /** True while a transaction has made only a part of its changes of queues. */
+  /**
+   * True while a transaction has made only a part of its changes of queues. Unlike the changes of
+   * keys, these are visible at once, so a reader that must not see a part of a transaction waits.
+   */
   isInTransaction = false;
   readonly #stepBudget: MessageIndexParts["stepBudget"];
   readonly #rows: MessageRows;
@@ -113,7 +119,10 @@ export class MessageIndex {
     return this.#state.sequence;
   }
 
-  /** Returns a number above all earlier ones: for a new message, a turn or a delivery. */
+  /**
+   * Returns a number above all earlier ones: for a new message, a delivery, or a _turn_, which
+   * sorts a message in its queue, or a queue in its line.
+   */
   nextSequence(): number {
     return ++this.#state.sequence;
   }
@@ -153,6 +162,8 @@ export class MessageIndex {
     digest.number(state.windowAtMs.length);
     digest.number(state.windowAtMs.at(-1) ?? 0);
     for (const count of state.windowCounts) digest.number(count);
+    // Every release must compute the same digest for the same log entries. So a field that is added
+    // to the state may count only while it is set, as these fields do.
     if (state.lineTurn !== 0) digest.number(state.lineTurn);
     if (state.lineRunning !== 0) digest.number(state.lineRunning);
     if (state.sweepStart !== "") digest.text(state.sweepStart);

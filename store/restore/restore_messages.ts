@@ -43,6 +43,7 @@ export function restoreMessage(
 ): ErrorResult | null {
   if (head === null) return malformed("a message has no head");
   const queue = messageIndex.heads.queue(head.queue);
+  // A _rerun_ shares its id with a running message, and is blocked until that delivery ends.
   const namesake = head.isRerun
     ? queue?.rerunOf(head.id)
     : queue?.find(head.id);
@@ -58,7 +59,8 @@ export function restoreMessage(
   state.sequence = Math.max(state.sequence, turn, arrival, delivery);
   // A new number is certain to be unused. The order of the messages doesn't depend on it.
   const number = messageIndex.nextSequence();
-  // The declaration may not be loaded yet, and the end of the restore ends all deliveries anyway.
+  // `hasSharedHolder` says that the message's listener listens to a declaration for all tenants.
+  // That declaration may not be loaded yet, and the end of the restore ends all deliveries anyway.
   messageIndex.add({ ...head, number, hasSharedHolder: false }, body, note);
   return null;
 }
@@ -66,6 +68,7 @@ export function restoreMessage(
 /** Completes the sentence "the message has …"; null if the head is valid. */
 function problemOfHead(head: MessageHead): string | null {
   const { queue, state, isRerun, orderingKey } = head;
+  // In the store's keys, a slash and a zero byte mark the end of a queue's name.
   const isQueue = queue.length <= LIMITS.queueBytesMax &&
     queuePartsOf(queue) !== null && !queue.includes("/\0");
   if (!isQueue || isDeclaration(queue)) return "an invalid queue";
@@ -86,6 +89,7 @@ function problemOfHead(head: MessageHead): string | null {
   if (head.isResultOnly && (state !== "completed" || head.keptUntilMs === 0)) {
     return "only a result, but isn't kept";
   }
+  // Only a rerun, or a message behind another with the same ordering key, can be blocked.
   const isStuck = state === "blocked" && !isRerun && orderingKey === "";
   return isStuck ? "nothing that blocks it" : null;
 }
