@@ -74,6 +74,8 @@ export async function stopAtTime(
   const timeMs = end.timeMs + wallTimeMs - end.wallTimeMs;
   const now = { ...end, wallTimeMs, timeMs };
   const search = findMoment(atMs, { ...period, first: chains[0]!.start, now });
+  // The search reads no timeline itself. It yields a condition, and gets back the two adjacent
+  // entries between which that condition becomes true.
   let step = search.next();
   while (!step.done) {
     const isReached = step.value;
@@ -198,7 +200,10 @@ export class Chain {
     }
   }
 
-  /** Yields the messages that exist at `stop`, in pages. */
+  /**
+   * Yields the messages that exist at `stop`, in pages. They result from the _scan_, in which a
+   * full section has copied the messages one by one, and from the changes since the scan began.
+   */
   messages(stop: Stop): AsyncGenerator<MessageRow[]> {
     const first = this.#sections[0]!;
     return replayMessages({
@@ -226,6 +231,7 @@ export class Chain {
     const pieces: Uint8Array[] = [];
     for await (const body of bodies(this.#through(stop), "messageLog")) {
       pieces.push(body);
+      // A block can be larger than a frame, so it comes in pieces, and an empty frame ends it.
       if (body.length > 0) continue;
       const block = joinBytes(pieces.splice(0));
       const changes = readMessageChanges(readerOf(block)).changes.filter(

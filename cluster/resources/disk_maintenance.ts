@@ -103,8 +103,12 @@ export class DiskMaintenance {
   readonly #scheduled = new WeakSet<ReplicaWithFile>();
   readonly #shrinker: FileShrinker;
   #ticks = 0;
-  /** The last measurements; see `RoomFacts` in `cluster/disk/room.ts`. */
+  /**
+   * The space that would be free after all pending commits, as last measured. Negative if the
+   * commits need a part of the reserve.
+   */
   #spareBytes = Infinity;
+  /** The space that would be free after these commits if the whole reserve were released. */
   #lastResortBytes = Infinity;
   #isFull = false;
   /** The room that the full disk had when no more space came free by itself; at least 0. */
@@ -172,6 +176,8 @@ export class DiskMaintenance {
 
   /** True while the disk is full or may soon be, so that each tick must check its free space. */
   get mayFill(): boolean {
+    // Until the first regular check, `#spareBytes` may not have been measured. Below `limited`, a
+    // node that writes could fill the disk soon.
     const isAmple = this.#ticks > SPACE_RETRY_TICKS &&
       this.#spareBytes >= ROOM_BYTES.limited;
     return this.#isFull || this.#options.replicas()

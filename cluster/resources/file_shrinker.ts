@@ -106,7 +106,8 @@ function review(
 ): void {
   const bytesPerTick = (appendedBytes - plan.appendedBytes) / REVIEW_TICKS;
   const keptBytes = isDiskTight ? 0 : KEPT_TICKS * bytesPerTick;
-  // During a removal of compacted rows, SQLite would move pages that are about to be freed.
+  // `physicalPosition` is above 0 while the rows of a compaction are being removed. SQLite would
+  // then move pages that are about to be freed.
   const waitsForRemoval = storeState.physicalPosition > 0 && !isDiskTight;
   const isDue = !waitsForRemoval &&
     rows.file.unusedBytes >= keptBytes + RETURNED_BYTES_MIN;
@@ -121,6 +122,8 @@ function* shrink(disk: ReplicaStorage, plan: Plan): Steps<void> {
   // Moved pages stay in memory until their commit, and the size of the uncommitted changes doesn't
   // include them. So no more pages move while a commit is waiting.
   if (disk.isCommitWaiting && !disk.tryCommit()) return;
+  // The write-ahead log has a _backlog_ while its checkpoints are behind or held up, or the next
+  // commit would fill it. Moved pages would add to that backlog.
   if (rows.commits.hasWalBacklog || !hasSurplus()) {
     // The log can shrink only right after a commit. If every commit waited until the log had been
     // read into the kernel's cache (`../disk/read_ahead.ts`), a busy replica would have new changes
@@ -129,6 +132,7 @@ function* shrink(disk: ReplicaStorage, plan: Plan): Steps<void> {
     if (!disk.tryCommit({ readsAhead })) return;
     const outcome = rows.commits.shrinkWal();
     const hasEnded = outcome === "empty" && !hasSurplus();
+    // The log is "blocked" if a reader still needs it, for example. The next review decides anew.
     if (hasEnded || outcome === "blocked") plan.keptBytes = null;
     if (rows.commits.hasWalBacklog) return;
   }
