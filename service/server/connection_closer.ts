@@ -34,7 +34,9 @@ interface Protocol {
 export interface ConnectionCloserOptions {
   readonly socket: { end(): void; destroy(): void };
   readonly client: {
+    /** True if another node has opened the connection, for Raft or to pass calls on. */
     readonly isNode: boolean;
+    /** True if another node uses the connection for Raft. */
     readonly isPeer: boolean;
     readonly isConsole: boolean;
   };
