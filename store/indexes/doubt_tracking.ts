@@ -5,7 +5,15 @@
  * queries meanwhile.
  *
  * An "upgrade" is a client's function that converts a record from one version of its schema to the
- * next. A "mark" stores up to which revision a client has checked the records of older versions
+ * next. An index that "tracks" 2 upgrades has a doubt, a key of its own, for each record with a gap
+ * or with a `$v` below 2. If a client has 3 upgrades, the steps search all records of the index,
+ * and add the doubts that version 2 lacks. During that search, the definition's `doubts` has:
+ *
+ * - `cursor`: the key at which the next step begins.
+ * - `sinceRevision`: when the search began. Later writes add their own doubts.
+ * - `formerUpgrades`: the old number, which holds for the other records from `cursor` on.
+ *
+ * A "mark" stores up to which revision a client has checked the records of older versions
  * (`index_check.ts`).
  *
  * @module
@@ -78,7 +86,8 @@ export class DoubtTracking {
     }
     const { doubts, tenantPrefix } = found;
     if (doubts !== undefined && doubts.upgrades >= mark.upgrades) return;
-    // The records that an unfinished search hasn't reached would need a third number of upgrades.
+    // An unfinished search must end first. Its records have their doubts by `upgrades` or by
+    // `formerUpgrades`, and the definition has no place for a third number.
     if (tenantPrefix !== undefined || doubts?.cursor !== undefined) return;
     yield* this.#step(raised(found, mark.upgrades, revision), revision);
   }
@@ -142,6 +151,7 @@ export class DoubtTracking {
         meter,
       );
       stored = withMultikeyFields(stored, arrayFields[0]!);
+      // A record without a `kind` needs no doubt. Also skip a record that has its doubt already.
       if (!kind || isDoubtful(kind, upgradesTrackedFor(stored, record))) {
         continue;
       }

@@ -17,6 +17,9 @@
  * a write can take that record's unique value, and the build then fails. A write prevents that by
  * naming the index in `requiredIndexes`, as the puts of collections do.
  *
+ * Each tenant _inherits_ an index from a declaration. One tenant's bad record must not fail the
+ * build for all tenants, so the build stores a _flaw_ among the entries, and goes on (`flaws.ts`).
+ *
  * @module
  */
 
@@ -247,7 +250,7 @@ export class IndexLifecycle implements IndexWork {
   /**
    * Makes a step of trimming, which reads no record: it drops a foreign index, or deletes entries
    * of a dropped index, or else the entries of foreign tenants from `cursor` on. Returns the next
-   * cursor, or null at the end.
+   * cursor, or null at the end. It passes `isFull` only to keep `advance` from building.
    */
   *trim(isOwned: KeyFilter, cursor: Key): Steps<Key | null> {
     const foreign = this.#definitions.all()
@@ -330,8 +333,9 @@ export class IndexLifecycle implements IndexWork {
   }
 
   /**
-   * True for a new index, and for a failed index whose cause may have been repaired. Without that
-   * condition, each start of a program would repeat a long build that is bound to fail.
+   * True for a new index, and for a failed index if one of its `culprits`, the records that its
+   * error names, has changed or is gone. Without that condition, each start of a program would
+   * repeat a long build that is bound to fail.
    */
   #needsBuild(index: Index): boolean {
     const stored = this.#definitions.get(index);
@@ -361,6 +365,8 @@ export class IndexLifecycle implements IndexWork {
         `There would be ${count} indexes, at most ${indexesMax} (indexesMax)`;
       return errorResult("INDEX_LIMIT", text);
     }
+    // Discarded entries keep their id. Leave ids for `indexesMax` declarations, and for as many
+    // other indexes.
     if (this.#discarded.size > ID_MAX - 2 * indexesMax) {
       const text =
         `The entries of ${this.#discarded.size} dropped indexes are still being deleted`;

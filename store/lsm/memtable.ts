@@ -4,6 +4,10 @@
  * key. For ranges, the items are also in short sorted lists, the _buckets_, each with a summary, by
  * which counts and iterators can pass a whole bucket.
  *
+ * An item is a number, its offset in `item_arena.ts`. Its _flags_ say whether the key existed
+ * before the memtable, and whether it exists now. The item is _effective_ if either is true, and so
+ * isn't effective if the key was created and then deleted again.
+ *
  * @module
  */
 
@@ -37,8 +41,10 @@ class Bucket implements Summary {
   readonly number: number;
   readonly items = new Int32Array(BUCKET_ITEMS_MAX);
   size = 0;
+  /** The number of keys that the items create, less the number that they delete. */
   addedKeys = 0;
   effectiveItems = 0;
+  /** No version in the bucket has a later revision. */
   revision = 0;
 
   constructor(number: number) {
@@ -59,9 +65,11 @@ interface Place {
 }
 
 export class Memtable implements Layer {
-  /** About how much memory the memtable takes. Its log is smaller. */
+  /** About how much memory the memtable takes. The log of its changes on disk is smaller. */
   bytes = 0;
+  /** The size of all versions before any compression (`version.ts`). */
   logicalBytes = 0;
+  /** The logical bytes of the deletes that reads have passed over, as in {@linkcode Layer}. */
   skippedBytes = 0;
   /** The number of versions of the key that has the most. */
   longestHistory = 0;
@@ -139,6 +147,7 @@ export class Memtable implements Layer {
     }
   }
 
+  /** Calls `test` with the keys of a binary search. `test` itself keeps what it learns. */
   bisect(test: KeyTest): void {
     const countPassing = (items: Int32Array, size: number) =>
       firstFailing(size, (at) => test(this.#arena.keyOf(items[at]!)));
@@ -167,6 +176,7 @@ export class Memtable implements Layer {
   #itemOf(key: Key): number {
     const found = this.#hashes.find(encoded(key));
     if (found !== null) return found;
+    // The hash table leaves out items if too many hashes collide, so search the buckets.
     const next = this.#itemAt(this.#placeOf(key));
     return next !== 0 && this.#arena.compare(encoded(key), next) === 0
       ? next

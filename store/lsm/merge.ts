@@ -1,7 +1,9 @@
 /**
- * A merge turns several runs of neighbouring periods into one run (`layer.ts`), and drops the
- * versions behind the _horizon_, which nobody can read any more. A _flush_ does the same with a
- * memtable. `tree.ts` begins and advances the merges.
+ * A _run_ is a B-tree on disk with the versions of keys from one period (`layer.ts`). A merge turns
+ * several runs of neighbouring periods into one run, and drops the versions behind the _horizon_,
+ * which nobody can read after a compaction. A _flush_ does the same with a memtable. `tree.ts`
+ * begins and advances the merges, and measures them in _logical bytes_: the size of the versions
+ * before any compression.
  *
  * ```text
  *   inputs    · · · · · · · │ k  m  p  t        reads take the keys from the boundary on from here,
@@ -73,7 +75,10 @@ export class Merge {
    */
   debt = 0;
   readonly #context: MergeContext;
-  /** The horizon when this object was created. */
+  /**
+   * The horizon when this object was created. The output counts as merged at this horizon, because
+   * its first segments may still have versions that a later horizon drops.
+   */
   readonly #firstHorizon: Horizon;
   /** The logical bytes that this object has dropped. A restart of the node forgets them. */
   #droppedBytes = 0;
@@ -175,6 +180,7 @@ export class Merge {
       const merged = new MergedItem(items, batch, this.#context.horizon);
       if (merged.keptCount > 0) writer.add(merged);
       counts.versions += merged.keptCount;
+      // The newest input says whether the key exists, and the oldest whether it existed before.
       counts.addedKeys += Number(items[0]!.exists) -
         Number(items.at(-1)!.existed);
       progress.lastKey = items[0]!.key;

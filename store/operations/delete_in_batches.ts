@@ -4,6 +4,10 @@
  * keys that were created after the first batch. A key that was only updated since then is still
  * deleted.
  *
+ * The first batch, whose `sinceRevision` is 0, tries to delete the whole range, so that a small
+ * range disappears in one revision. A transaction's limits apply to that attempt. If the range
+ * exceeds them, the command deletes an ordinary batch instead of failing.
+ *
  * @module
  */
 
@@ -28,6 +32,7 @@ export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
   result: "delete",
 
   check(request) {
+    // The node has moved the call's write id to the command. The store would ignore another id.
     refuseWriteId(request);
     checkRevision(request.batch!.sinceRevision);
     const { key, range, returnPrevious } = request;
@@ -39,6 +44,7 @@ export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
   footprint(request) {
     const range = targetOf(request);
     const access = { type: "delete", range, inBatches: true } as const;
+    // With `requiresRead`, the client wants nothing deleted unless it may also read the range.
     return request.batch!.requiresRead
       ? all({ type: "read", range }, access)
       : access;
@@ -59,6 +65,9 @@ export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
       : null;
     if (done === null) {
       budget.reserve(limits.queryDeleteBatchKeys * WORK.row);
+      // `SENT_BACK`: other writes have done so much work that the node must check the quota and the
+      // memory again, and then propose the command again. Other refusals don't count here, because
+      // a batch keeps to limits of its own.
       if (budget.refusal === SENT_BACK) return SENT_BACK;
       done = yield* deleteBatch(mvcc.existing(range), store, options);
     }
@@ -94,6 +103,8 @@ function* deleteIfSmall(
       ++visited > limits.deleteBatchVisitsMax || bytes > limits.derivedBytesMax;
     if (isLarge || budget.refusal !== null) return null;
   }
+  // Count all costs before the first change. The bytes of the first key are free, so that any
+  // single record fits.
   const parsed = [];
   for (const [at, record] of found.entries()) {
     parsed.push(yield* reserveDelete(record, store, { isKeyFree: at === 0 }));
@@ -102,6 +113,7 @@ function* deleteIfSmall(
   for (const [at, record] of found.entries()) {
     if (keys.stepBudget.meter(WORK.row)) yield;
     keys.deleteRecord(record, revision, { oldParsed: parsed[at] });
+    // The _upkeep_ makes the entries of indexes follow the delete.
     if (keys.hasUpkeep) yield* keys.finishUpkeep();
   }
   return { deleted: found.length, next: null };

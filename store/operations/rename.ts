@@ -17,6 +17,7 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     checkKey(to);
   },
 
+  // The request has neither a value nor a lease: both come from the key `from`.
   footprint: ({ from, to }) => ({
     type: "store",
     key: to,
@@ -25,6 +26,8 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     from,
   }),
 
+  // This only checks the writes, and _announces_ them, so that the transaction can check their
+  // costs and indexes. The returned function makes them, if no operation has failed.
   apply({ from, to }, execution) {
     const { mvcc, revision } = execution;
     const record = mvcc.find(from);

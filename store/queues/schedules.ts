@@ -11,6 +11,9 @@
  * more, without a deadline, and then waits until the leader sees room and names it in
  * `planSchedules`. Retries at fixed times would use up the disk space that is reserved for deletes.
  *
+ * The keys of a schedule and of its timer consist of the queue's "base", which is the prefix of all
+ * its keys, one letter (`KIND`), and the name of the schedule.
+ *
  * @module
  */
 
@@ -139,6 +142,7 @@ function readTimer(mvcc: VisibleKeys, timer: Key): CronTimer {
     revision: modRevision,
     atMs: lease === 0n ? 0 : deadlineOf(lease),
     bytes: timer.length + (message?.value.length ?? 0),
+    // Each unplanned timer is listed by a second key, which has the prefix `NO_QUEUE`.
     isUnplanned: mvcc.find(NO_QUEUE + timer) !== undefined,
   };
 }
@@ -291,7 +295,8 @@ export class Schedules {
   /**
    * Sets a timer to the first occurrence after the present, and after the last occurrence
    * (`lastMs`), so that none is repeated if the clock has gone back. The timer of a cron expression
-   * gets no deadline yet, and is listed for the leader instead.
+   * gets no deadline yet, and is listed for the leader instead. `localMs` is the local time of the
+   * occurrence that was planned last, so that new rules of its zone can't repeat that occurrence.
    */
   #wind(
     timer: Key,

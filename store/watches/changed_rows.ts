@@ -36,6 +36,10 @@ export interface ChangedRowsNeeds {
   readonly index: Pick<KeyIndex, "visit" | "positionsSince">;
   readonly rows: Pick<Rows, "readVersion" | "scanVersions">;
   readonly mvcc: { readonly nextPosition: number };
+  /**
+   * Says when the step has read the disk for too long. The search `extend`s that time between its
+   * phases. Otherwise, each step could spend all its time on finding the same rows, and read none.
+   */
   readonly timer: StepTimer;
 }
 
