@@ -18,8 +18,9 @@ import type { Chain, Stop } from "./chain.ts";
 type Deadlines = Map<number, number>;
 
 /**
- * Yields the blocks of a replay. It reads the renewals of the full section side by side with the
- * versions, and holds only the later renewals in memory.
+ * Yields the blocks with the versions of a chain, up to the point `stop`. It reads the renewals of
+ * the full section side by side with the versions, because both are sorted by position, and holds
+ * only the later renewals in memory.
  */
 export async function* renewedBlocks(
   chain: Chain,
@@ -48,7 +49,10 @@ export async function* renewedBlocks(
   }
 }
 
-/** Adds the renewals among some rows. Returns the position of the last renewal, or 0. */
+/**
+ * Adds the renewals among some rows. A renewal is stored like a lease, with an id that encodes the
+ * position of its version. Returns the position of the last renewal, or 0.
+ */
 function addRenewals(deadlines: Deadlines, rows: readonly LeaseRow[]): number {
   let last = 0;
   for (const { lease, deadlineMs } of rows) {

@@ -22,6 +22,10 @@
  * member, and copy its intact replicas again, too. The replica of `default` is the node's
  * membership itself, and has the users and the catalogue that the other replicas depend on.
  *
+ * The catalogue has three lists for a group: the `replicas` that it should have, the `former`
+ * replicas that it is moving away from, which may still be members, and its first members, the
+ * `founders`.
+ *
  * An idle group is _quiescent_: it sends no heartbeats (`../group/quiescence.ts`). Its replica may
  * then become _dormant_, and gets no ticks until it is _awake_ again (`dormancy.ts`).
  *
@@ -120,7 +124,11 @@ export interface ReplicasOptions {
   readonly logger: Logger;
 }
 
-/** What is known about a replica before its file is opened. */
+/**
+ * What is known about a replica before its file is opened. `ifEmpty` says what an empty or missing
+ * file means: the journal still has all the data (`uncommitted`), the replica is being created
+ * (`new`), or its data is lost (`damaged`).
+ */
 type ReplicaSpec =
   & Omit<HostedReplicaOptions, "disk" | "onFailure" | "rouse">
   & Required<Pick<ReplicaStorageOptions, "ifEmpty">>;

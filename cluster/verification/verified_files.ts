@@ -33,6 +33,7 @@ export function verifiedFilesOf(node: VerifiedFilesOptions): VerifiedFile[] {
   ];
 }
 
+/** The key indexes that have failed their last check, and so need no second reading. */
 export function failedChecksOf(node: VerifiedFilesOptions): Damage[] {
   return node.keyChecks.failed.map((replica) => ({
     file: keyIndexOf(replica, node),
@@ -48,6 +49,7 @@ function fileOf(
   return {
     name: `${id}.db`,
     verify: (done) => files.verifySlowly(replica.disk, done),
+    // The file needs no verification if it is closed, or if an incoming snapshot will replace it.
     isObsolete: () => replica.isHalted || replica.incoming.isBusy,
     isDispensable() {
       if (id === DEFAULT) return redundancy.mayStop;
