@@ -26,6 +26,7 @@ export async function addHits(
     & { key: string; by: number; windowMs: number }
     & Pick<CallOptions, "signal">,
 ): Promise<Hits> {
+  // `modify` ignores `ttlMs` if the key has a TTL already, so later hits don't extend the window.
   const ttl = windowMs > 0 ? { ttlMs: storableTtlMs(windowMs) } : {};
   const { results: [, read] } = await new LowLevel(keys).transact({
     then: [{ type: "modify", key, function: "add", operand: by, ...ttl }, {

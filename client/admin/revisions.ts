@@ -49,6 +49,8 @@ export async function raiseUnusedShards(
   client: KeyReader,
   revision: number,
 ): Promise<void> {
+  // A compaction at a future revision is what raises. `raise` would do so even in a shard in which
+  // keys have been written, and so would end their history.
   const request = { revision, raise: false, raiseIfUnused: true };
   await mapInTurn(
     requestsOf(client),
@@ -62,6 +64,7 @@ export function compactShards(
   requests: Requests,
   limits: CallOptions,
 ): Promise<number[]> {
+  // After `noteChange`, `inSteps` keeps an error from claiming that the call had no effect.
   return inSteps((noteChange) =>
     mapInTurn(requests, limits, async (shard) => {
       const revision = await currentRevision(shard, limits);

@@ -59,6 +59,7 @@ export class SingleNode {
     this.#url = url;
     this.#token = token;
     this.#connections = new Connections([url], { token, followMembers: false });
+    // If `readOnce` is set, it runs the only attempt of each read without a `timeoutMs`.
     this.#connections.readOnce = (attempt) => attempt();
     // Calls that name no database go to the user's own, which may have been deleted.
     const endpoints = new Endpoints(this.#connections, "default");
@@ -100,6 +101,7 @@ export class SingleNode {
     const library = await import("../client.ts");
     const status = await this.status({ database, timeoutMs: TIMEOUT_MS });
     const { clusterId, databaseId: id } = status;
+    // The `pin` of a client has the id of its database, which each of its calls carries.
     let known = this.#clients.get(database);
     if (
       known?.endpoints.pin.id !== id || known.client.clusterId !== clusterId
@@ -117,6 +119,7 @@ export class SingleNode {
       known = { client: new library.Client(endpoints), endpoints };
       this.#clients.set(database, known);
     }
+    // A write must state a recent index of the log. The status saves the client from asking for it.
     known.endpoints.positions.learn(status);
     return known.client;
   }

@@ -162,6 +162,7 @@ class FetchCall extends ClientCall {
     this.send(encode(write, null));
   }
 
+  /** Ends the call after its last POST. `fail(null)` ends a call without an error. */
   end(): void {
     this.#isLast = true;
     if (this.#posts.length === 0) this.fail(null);
@@ -230,6 +231,7 @@ class FetchCall extends ClientCall {
     const { address } = this.channel;
     const { status, headers, body } = response;
     if (status === 413) {
+      // The messages may be too large only together. From now on, each gets a POST of its own.
       if (this.sentMessages > 1) this.#context.limits.sharedBytesMax = 0;
       return tooLarge(address);
     }

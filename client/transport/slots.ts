@@ -74,6 +74,7 @@ export class Slots {
     const ticket: Ticket = {
       id: ++this.#lastId,
       timeout: deadline,
+      // The call's wait counts from the end of this iteration of the event loop.
       joined: this.#client.iteration,
       state: "waiting",
       servedMs: 0,
@@ -128,10 +129,13 @@ export class Slots {
   release(ticket: Ticket): void {
     if (ticket.state === "served") {
       this.#releasedMs = performance.now();
+      // Lets the program's next call take this call's place, although an overloaded line refuses
+      // new calls (`freed_places.ts`).
       this.#client.freedPlaces.free(1);
     }
     this.#end(ticket);
     this.#serveWaiting();
+    // An idle line forgets the store's speed, or one slow answer would hold back a later burst.
     if (this.isIdle) this.#line.rest();
   }
 
@@ -152,6 +156,7 @@ export class Slots {
     ticket.state = "served";
     ticket.servedMs = nowMs;
     ticket.inFlight = ++this.#line.inFlight;
+    // The progress of this call now restarts the default timeouts of the calls that wait behind it.
     ticket.timeout.lead(this.#line);
     this.#lastServed = ticket;
   }
