@@ -75,6 +75,10 @@ interface Query {
   readonly keys: Keys;
   /** The size of the smallest batch. */
   readonly min: Size;
+  /**
+   * Its revision is 0 if the keys can be in several shards, and its time then stands for the write.
+   * Its time is null if the history no longer knows it.
+   */
   readonly write: WriteTime;
 }
 
