@@ -55,6 +55,10 @@ export function undefinedParts(value: unknown): Path[] {
  * `output` still has each stored value of that field. The elements of an array have no identity, so
  * there a value may be in any element.
  *
+ * `input` is the program's new value, `cleared` has the paths of its `undefined` parts, and
+ * `output` is what the schema has made of `input`. `stored` is the old value after its upgrades,
+ * and `accepted` is what the schema makes of `stored`: null if the old record is invalid.
+ *
  * @throws {InvalidValueError}
  * @internal
  */

@@ -260,6 +260,8 @@ function withoutReplaced(
   return operations.toReversed().filter((operation) => {
     if ("queue" in operation) return true;
     if (!("key" in operation)) {
+      // A rename or a range delete may use any key, so no write before it counts as replaced. In
+      // `put(a)`, `rename(a, b)`, `put(a)`, leaving out the first put would move the wrong value.
       written.clear();
       return true;
     }

@@ -122,11 +122,16 @@ export class Timeout implements WholeCall {
     this.#whole?.admit();
   }
 
+  /**
+   * Starts a patient timeout again at `atMs`, because the call has come closer to its answer: the
+   * store has answered a call ahead of it, for example. A fixed timeout keeps its end.
+   */
   moveUp(atMs: number): void {
     if (this.isPatient) this.#movedMs = Math.max(this.#movedMs, atMs);
     this.#whole?.moveUp(atMs);
   }
 
+  /** Call when the store has answered this call or step. It sets {@linkcode hasBegun}. */
   noteAnswer(): void {
     this.#isAnswered = true;
     this.#whole?.noteAnswer();
