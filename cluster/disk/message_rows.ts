@@ -1,9 +1,10 @@
 /**
  * The part of a replica's SQLite file that belongs to queues: the messages (`message_table.ts`) and
  * the log of their changes (`message_log.ts`). This module decides when their buffers are written.
+ * Messages have no versions, so backups learn from that log how the messages have changed.
  *
- * A message has a small head, and up to two larger _parts_, its body and its note
- * (`store/queues/message_index.ts`).
+ * A message has a small head, and up to two larger _parts_ (`store/queues/message_index.ts`): its
+ * body has the value and the options, and its note has errors, progress and result.
  *
  * @module
  */
@@ -71,6 +72,10 @@ export class SqliteMessageRows implements MessageRows {
     this.#afterChange();
   }
 
+  /**
+   * Call before the parts of a message are replaced. Freeing large parts takes time, so their size
+   * counts towards the work of the next flush.
+   */
   countFreed(head: MessageHead): void {
     this.#table.countFreed(head);
   }
@@ -103,6 +108,7 @@ export class SqliteMessageRows implements MessageRows {
 
   clear(): void {
     this.#file.run(() => this.#table.clear());
+    // The log doesn't list the removed messages. A gap makes a backup copy the whole group again.
     this.#log.leaveGap();
     this.#file.changed();
   }

@@ -36,7 +36,10 @@ const STOPPING = {
   message: "The node is stopping",
 } as const;
 
-/** A new name for a snapshot that arrives, or for the draft of an empty replica. */
+/**
+ * A new name for a snapshot that arrives, or for the _draft_ of an empty replica: a file that gets
+ * the replica's name only once it is complete and synced (`draft.ts`).
+ */
 export function incomingPath(directory: string): string {
   return `${directory}/incoming-${randomHex(8)}.db`;
 }
@@ -67,7 +70,8 @@ export class SnapshotWorkers {
   /**
    * Copies the committed state of the SQLite file `source` into a new file, to be sent as a
    * snapshot. The node that receives the copy verifies its rows. Remove the copy afterwards, with
-   * {@linkcode ObsoleteFiles.removeDatabase}.
+   * {@linkcode ObsoleteFiles.removeDatabase}. `bootstrap` has the first members of the group, which
+   * the snapshot names if the file has no saved configuration.
    *
    * @throws {DkvError} DATA_CORRUPT if its saved values are damaged; DISK_FULL, DISK_FAILED,
    *   INTERNAL, SHUTTING_DOWN

@@ -131,6 +131,8 @@ export class Housekeeping {
     const unneeded = this.#logRetention.target(disk, {
       progress: core.progress(),
       entriesMax: settings.catchUpEntries,
+      // A split makes the new shard from a copy of this replica, the standby, which still needs the
+      // entries after `standbyIndex`.
       keptAfter: Math.min(outputs.standbyIndex(), this.#unfinishedSplitIndex),
       isTight: outputs.diskRoom().is("tight"),
       tick: clock.ticks,
@@ -183,7 +185,10 @@ export class Housekeeping {
   merge(): void {
     const { clock, disk, jobs, outputs, store } = this.#options;
     const { merges } = store();
+    // Versions whose rows are removed stay in the key index until a merge drops them. This call
+    // makes the next merges drop them all, once the first such version has waited for the delay.
     merges.purge({ nowMs: clock.wallMs, ms: LIMITS.purgeDelayMs });
+    // `consolidate` begins merges that only make reads faster, so it waits for spare time.
     if (outputs.diskRoom().is("full")) this.#reclaim();
     else if (this.#endsQuietPeriod()) merges.consolidate();
     if (merges.isMerging || merges.mergeAhead()) {
@@ -205,6 +210,7 @@ export class Housekeeping {
    */
   #reclaim(): void {
     const { disk, store } = this.#options;
+    // `physicalPosition` is 0 unless a removal of compacted rows is under way.
     if (disk.storeState.physicalPosition === 0) store().merges.reclaim();
   }
 

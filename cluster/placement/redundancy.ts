@@ -55,7 +55,12 @@ import { groupsStoppedByZone, type VotingGroup } from "./zone_loss.ts";
  */
 const NEW_GROUP_TICKS = 100;
 
-/** Why a replica doesn't count. Each value completes the sentence "node2 is …". */
+/**
+ * Why a replica doesn't count. Each value completes the sentence "node2 is …". A node is
+ * "unreachable" if it isn't connected, or runs with another data directory. It is "silent" if it is
+ * connected, but hasn't answered the leader of `default` within an election timeout. A replica is
+ * "not confirmed yet" while the report of its node or of its leader is missing.
+ */
 export type Shortfall =
   | "unreachable"
   | "not voting"
@@ -309,6 +314,7 @@ export class Redundancy {
    * get more: all its replicas vote, and its settings or the number of nodes allow no others.
    */
   #isComplete(group: GroupPlacement): boolean {
+    // An invited node has been added by an operator, but hasn't joined yet.
     const nodes = this.#hosts.filter((host) => !isInvited(host));
     const wanted = this.#catalogue.database(group.database)!.replicas;
     // With one or two replicas, a majority is all of them.
@@ -589,7 +595,8 @@ export class Redundancy {
         !former.every((replica) => isUp(replica.host));
     }
     // This node has no replica of the group. Wait if the group lacks a replica that the balancer is
-    // about to add, since this node may get it.
+    // about to add, since this node may get it. That applies only if this host has joined after the
+    // bootstrap (`isRejoined`), or has dropped a replica of the group that it was waiting for.
     const wanted = this.#catalogue.database(database)!.replicas;
     return replicas.filter(hasDisk).length < wanted &&
       replicas.every((replica) => !hasDisk(replica) || isUp(replica.host)) &&

@@ -174,8 +174,14 @@ export interface ReplicaLinks {
    * `cluster/split/child_files.ts`.
    */
   readonly children: () => {
+    /** False while a parent must wait at its split entry, until the child's file is made. */
     hasChild(parent: HostedReplica, handover: Handover): boolean;
+    /**
+     * The copies of the parent's file that are to become children need the log entries after this
+     * index; Infinity without such copies.
+     */
     standbyIndex(parent: HostedReplica): Index;
+    /** True if a parent waits at its split entry, and the last copy of its file has failed. */
     isStuck(parent: HostedReplica): boolean;
   };
   /**
@@ -183,7 +189,9 @@ export interface ReplicaLinks {
    * `cluster/verification/key_checks.ts`.
    */
   readonly keyChecks: () => {
+    /** True if another replica has passed its check since this node's replica failed. */
     hasPassedPeer(id: GroupId): boolean;
+    /** True if all other replicas that could send a snapshot to the node have failed, too. */
     isBestSource(id: GroupId, receiverNode: string): boolean;
   };
   /** Sends a message to another node. It may get lost. */
@@ -332,7 +340,10 @@ export class HostedReplica {
     return this.group.core.term;
   }
 
-  /** The size of the data, as a quota of bytes counts it. */
+  /**
+   * The size of the data, as a quota of bytes counts it: the rows, without the results of jobs that
+   * are exempt from the quota, and with the entries of indexes (`entryBytes`).
+   */
   get quotaBytes(): number {
     const { entryBytes, exemptBytes } = this.group.store.usage;
     return Math.max(0, this.disk.rows.usedBytes - exemptBytes) + entryBytes;

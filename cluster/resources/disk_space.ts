@@ -25,10 +25,12 @@ const STATES_WITH_FILE: readonly CopyProgress["state"][] = [
   "loading",
 ];
 
-/** See the fields of the same names in the message StatusResponse. */
+/** The fields of the same names in the message StatusResponse. */
 export interface DiskSpace {
+  /** The free space without the reserve; undefined if the node may not ask for it. */
   readonly availableBytes: number | undefined;
   readonly copyLacksBytes: number;
+  /** The size of the damaged files that the node keeps until an operator deletes them. */
   readonly setAsideBytes: number;
 }
 
