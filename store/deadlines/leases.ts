@@ -5,7 +5,9 @@
  * kept alive nor get new keys.
  *
  * In a sharded database, a lease is bound to one shard key, so that no split separates its keys:
- * to the shard key that its grant names, or else to the shard key of its first key.
+ * to the shard key that its grant names, or else to the shard key of its first key. The lease
+ * stores only the _position_ of that shard key: a number from its hash, by which shards divide
+ * their keys (`proto/formats/shard_layout.ts`). An unbound lease has no position.
  *
  * A key with a TTL has no lease, but a deadline (`proto/formats/deadline.ts`).
  *
@@ -142,6 +144,7 @@ export class Leases {
     return byDeadline.nextHigherKey({
       ...first,
       deadlineMs: timeMs,
+      // Above all ids, so that the search passes every lease with this very deadline.
       lease: 2n ** 63n,
     });
   }

@@ -8,6 +8,9 @@
  * deadline stays until a compaction removes the version, because a revert to the version needs its
  * last deadline.
  *
+ * Deadlines use the fields and rows of leases. The field `lease` of a version with a TTL encodes
+ * its deadline. The row of a renewal has a reserved lease id, which encodes the version's position.
+ *
  * @module
  */
 

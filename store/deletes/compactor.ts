@@ -3,6 +3,11 @@
  * makes the older revisions unreadable on all replicas at once. Each replica then removes the
  * versions from its key index and its disk in small steps, whenever it has time.
  *
+ * A _removal_ is one such pass over the versions. Two fields of the store's state track it.
+ * `physicalRevision` is the compact revision up to which the current or the last removal goes.
+ * `physicalPosition` is the position at which the current removal continues: 1 at its start, and 0
+ * while no removal is under way.
+ *
  * @module
  */
 
@@ -155,6 +160,7 @@ export class Compactor {
     this.#positions ??= this.#index.obsoleteRows.positions({ revision, from });
     while (this.#taken.length < countMax) {
       const { value, done } = this.#positions.next();
+      // Null means that the search for positions wants to pause.
       if (done || value === null) return !done;
       this.#taken.push(value);
     }

@@ -13,6 +13,10 @@
  *   "u", record's key without the prefix   the reason, as UTF-8   none
  * ```
  *
+ * The last column says which entries the flawed records have in the index. A tenant's index, here
+ * also called an _inherited_ index, is the part of a declaration that covers this tenant
+ * (`inheritance.ts`).
+ *
  * @module
  */
 

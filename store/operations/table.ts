@@ -151,7 +151,9 @@ export function checkRequest(
       "A transaction with writes can't query an index: query first, and compare the queried range";
     throw new DkvError("MALFORMED", text);
   }
-  // The budget and the quota count a run with the message that is stored before the transaction.
+  // Running a schedule enqueues the schedule's message. The budget and the quota count that message
+  // as it is stored before the transaction, so they would miss a larger one that the transaction
+  // sets.
   if (
     hasOperation(request, runsSchedule) && hasOperation(request, setsSchedule)
   ) {
@@ -279,6 +281,8 @@ function* checkThenChange(
   const result = isSteps(work) ? yield* work : work;
   if (!execution.changesQueues) return result as Result;
   yield* execution.finishQueues();
+  // The store is before the command's revision if no key has changed. It is past that revision if
+  // the queues have changed a key twice, because the second change begins another revision.
   const revision = Math.min(execution.revision, execution.mvcc.revision);
   return atRevision(result, revision) as Result;
 }

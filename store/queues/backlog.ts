@@ -40,7 +40,10 @@ export class QueueBacklog implements Backlog {
   #nextUnsuspected: Head | undefined;
   #nextSuspect: Head | undefined;
 
-  /** `allowed` is how many messages the queue's rate limit lets through. */
+  /**
+   * `allowed` is how many messages the queue's rate limit lets through. The cluster version of
+   * `store` decides which messages are suspects.
+   */
   constructor(queue: QueueIndex, allowed: number, store: Versioned) {
     this.size = Math.min(queue.count("ready"), allowed);
     this.#unsuspected = queue.unsuspected(store);

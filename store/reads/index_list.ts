@@ -1,6 +1,6 @@
 /**
  * Lists the secondary indexes that a user may read, in pages. A list within one tenant also has the
- * indexes that the tenant inherits.
+ * indexes that the tenant _inherits_: the declarations, with the tenant instead of the placeholder.
  *
  * @module
  */
@@ -52,6 +52,7 @@ export function* listIndexes(
   let bytes = 0;
   const declaration = declarationOf(prefix);
   const sources = declaration === null ? [prefix] : [prefix, declaration];
+  // One cursor serves both ranges of definitions, so they must be read in the order of their keys.
   for (const source of sources.sort()) {
     let rest = name === undefined
       ? definitionsRange(source)
@@ -84,6 +85,8 @@ export function* listIndexes(
       rest = rangeAfter(rest, { entries, reverse: false });
     }
   }
+  // Indexes that the user may not read were skipped above. If the whole list is empty, a user who
+  // may not read the prefix gets an error instead.
   const isEmpty = indexes.length === 0 && cursor === "";
   if (isEmpty) permissions.check(recordsAccess({ prefix }));
   return { indexes, cursor: "" };
