@@ -8,7 +8,8 @@
  *   POST /v2/watch            data token      streams changes of keys
  * ```
  *
- * An access token is also its own data token.
+ * An access token is also its own data token. It gives access to one Deno KV database, whose _home_
+ * is the dkv database that stores its entries: the database with the same name, or `default`.
  *
  * After a 5xx response or a broken connection, clients send a write again, without an id that would
  * identify it. So a write gets a 5xx response only if it certainly had no effect. If its outcome is
@@ -82,6 +83,10 @@ const ADVICE =
 /** Serves the clients of Deno KV on one node. */
 export class KvConnect {
   readonly #options: ApiOptions;
+  /**
+   * What the built-in, publicly known `DEVELOPMENT_TOKEN` gives while authentication is disabled.
+   * Null if other machines can reach the cluster.
+   */
   readonly #development: KvConnectAccess | null;
 
   constructor(options: ApiOptions) {
@@ -286,6 +291,7 @@ async function write(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
     {
       caller: call.caller,
       timeoutMs: WRITE_WAIT_MS,
+      // The write keeps the client's address, for the audit log, but not its cancellation.
       reader: detached(call.reader),
     },
   );
