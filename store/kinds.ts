@@ -68,6 +68,8 @@ function queueKind(parts: QueueParts): StateKind {
     quotaKeys() {
       const { totals, exemptResults } = messageIndex.heads;
       const { unfinished, completed } = totals;
+      // A completed message counts as one key. Up to a limit, the results of queues without the
+      // setting `keep` are exempt, because nobody has asked to keep them.
       return KEYS_PER_MESSAGE * unfinished + completed - exemptResults.count;
     },
     dueLogMs: () => Infinity,

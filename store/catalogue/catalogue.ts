@@ -371,7 +371,7 @@ export class Catalogue {
     );
   }
 
-  /** Chooses the ids of a new group and of its replicas on these hosts. */
+  /** Chooses the ids of a new group and of its _founders_: its first replicas, on these hosts. */
   #reserveGroup(hosts: readonly HostId[]) {
     const group = `g${++this.#store.state.lastGroup}`;
     const founders = hosts.map((host) => newReplica(host, this.epoch + 1));
@@ -563,6 +563,7 @@ export class Catalogue {
       this.#checkMembers(added.map(({ host }) => host));
     if (refusal !== null) return refusal;
     const former = known.filter((replica) => !replicas.includes(replica));
+    // Each change of an unfinished move's target lists the previous target as `former`, too.
     const formerMax = 2 * this.#store.limits.replicasMax;
     if (former.length > formerMax) {
       return refused(
@@ -570,6 +571,8 @@ export class Catalogue {
       );
     }
     const incoming = added[0]?.id ?? "";
+    // `vacated` is the host whose replica was last dropped without a replacement, as after damage.
+    // The balancer falls back on that host's node if no other node can take a new replica.
     const { vacated: earlier, ...kept } = group;
     const vacated = added.length > 0 ? undefined : dropped[0]?.host ?? earlier;
     this.#putGroup({

@@ -224,7 +224,10 @@ export class Definitions {
     return this.#byId.get(id);
   }
 
-  /** Notes that a record has an array in the index with an id: see `multikeyFieldsOf`. */
+  /**
+   * Notes that the index with an id is _multikey_: an indexed field of a record is an array of
+   * several elements. `fields` is the highest position of such a field in the index, from 1.
+   */
   markMultikey(
     id: number,
     { fields, revision }: { fields: number; revision: number },
@@ -276,6 +279,8 @@ export class Definitions {
     if (state === "failed") return this.#deactivate(key);
     this.#byId.set(stored.id, stored);
     const active = this.#active.get(key);
+    // Most saves, such as the steps of a build, change nothing that an `ActiveIndex` has. Keeping
+    // the object saves computing `#coverage` again.
     if (active && active.rules.upgrades === doubts?.upgrades) return;
     this.#active.set(key, activeIndexOf(stored));
     this.#coverage = null;

@@ -3,6 +3,11 @@
  * its new version, and a write that relies on a unique index is refused while its client has
  * doubtful records to check.
  *
+ * A client _checks_ a record by reading it with its schema and upgrades, to see that the result has
+ * the index entries that the store has. The write says what its client has checked, and the index's
+ * _mark_ says up to which revision some client has checked the older versions (`index_check.ts`).
+ * The _kind_ of a record is a text with its version and its gaps.
+ *
  * @module
  */
 
@@ -92,6 +97,8 @@ export class WriteDoubts {
       if (sure.size === SURE_TENANTS_MAX) sure.clear();
       sure.add(tenant);
     }
+    // The doubts sort by kind, and then by revision. So each round jumps over all checked doubts of
+    // one kind, and reaches either an unchecked doubt or the next kind.
     for (let passed = 0; doubt !== null; passed++) {
       const rest = checked.rangeAfterChecked(doubt);
       if (rest === null || passed === KINDS_PASSED_MAX) return false;

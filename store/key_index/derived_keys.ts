@@ -41,7 +41,10 @@ const HALF = 2 ** 24;
 
 export class DerivedKeys {
   readonly reader: TreeReader;
-  /** Covers only the keys, because a delete doesn't know the `lease` of its key. */
+  /**
+   * The sum of the hashes of all derived keys, against which a verification checks the tree. It
+   * covers only the keys, because a delete doesn't know the `lease` of its key.
+   */
   readonly sum: KeySum;
   readonly #tree: Tree;
 
@@ -66,6 +69,7 @@ export class DerivedKeys {
   delete(key: Key): void {
     this.#tree.add(bareVersion(key, { exists: false, revision: 0 }), true);
     this.sum.subtract(onlyKey(key));
+    // Without a history, the put and its delete are obsolete at once, not only after a compaction.
     this.#tree.releaseDeleted(key.length);
   }
 }

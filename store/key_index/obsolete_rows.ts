@@ -94,6 +94,8 @@ export class ObsoleteRows {
 
   /**
    * Yields the positions of a removal in ascending order, and null where the caller should pause.
+   * A window sorts as many of the lowest positions as fit into its memory. If any are left, the
+   * next window reads the same pages again.
    */
   *positions({ revision, from }: Removal): Generator<number | null, undefined> {
     const { end } = this.#log.flush();
@@ -115,6 +117,7 @@ export class ObsoleteRows {
       const meter = this.#stepMeter();
       for (let page = this.#log.first; page < end; page++) {
         const { lastRevision, bytes } = this.#readPage(page, offer);
+        // After a record of `revision + 1`, a record of `revision` may still follow.
         if (lastRevision > revision + 1) break;
         if (meter(bytes)) yield null;
       }

@@ -1,9 +1,14 @@
 /**
  * A sorted map of keys to their versions, on disk: a log-structured merge tree (O'Neil, Cheng,
  * Gawlick and O'Neil, "The Log-Structured Merge-Tree", 1996) with tiers of runs. The key index
- * (`../key_index/key_index.ts`) has two such trees. `layer.ts` explains memtables, runs and
- * tombstones, and `version.ts` the horizon and logical bytes. This module takes the writes, and
- * schedules the merges. `tree_reader.ts` does the reads.
+ * (`../key_index/key_index.ts`) has two such trees. This module takes the writes, and schedules the
+ * merges. `tree_reader.ts` does the reads.
+ *
+ * A _layer_ has the changes of one period: a _memtable_ in memory, or a _run_ on disk. A
+ * _tombstone_ is the version of a delete. A version is _obsolete_, or behind the _horizon_, once a
+ * compaction has made it unreadable. _Logical bytes_ are the size of versions before compression.
+ * A merge writes its output in key order, one _segment_ of leaves at a time, and its _boundary_ is
+ * the key that it has reached (`merge.ts`).
  *
  * ```text
  *   write ─▶ memtable ──flush──▶ run, run, run, run ──merge──▶ larger run ─▶ …

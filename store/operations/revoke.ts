@@ -33,6 +33,7 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
     }
     const deleted = leases.countKeys(lease) -
       (yield* countForeign(lease, store));
+    // An earlier revoke or the expiry may have begun to end the lease, and left keys to delete.
     if (leases.causeOfEnd(lease) === null) {
       const work = yield* expiry.endLease(lease, "revoked");
       state.work += Math.floor(work);
@@ -41,7 +42,11 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
   },
 };
 
-/** Only a lease from the backup of an old release can have keys that belong to another shard. */
+/**
+ * Counts the keys of a lease that a split has given to another shard, which the result leaves out.
+ * A lease with a `position` is bound to one shard key. Only a lease from the backup of an old
+ * release can have keys in several shards.
+ */
 function* countForeign(lease: bigint, store: StoreParts): Steps<number> {
   const { leases, ownership: { currentFilter: isOwned }, keys, limits } = store;
   if (isOwned === null || leases.get(lease)?.position !== undefined) return 0;

@@ -65,6 +65,7 @@ export class QueueChanges {
   /** Call when the last run of a message has ended, before the message is changed or removed. */
   messageEnds(head: Head, outcome: Outcome): void {
     if (!this.#observer?.isAwaited(head)) return;
+    // As in a stored head, `attempts` includes the last delivery only if that delivery has failed.
     const attempts = head.attempts + Number(outcome.state === "dead");
     const ended = { ...head, state: outcome.state, attempts };
     const message = { ...readMessage(this.#index, ended), ...outcome };

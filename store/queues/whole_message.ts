@@ -1,6 +1,7 @@
 /**
- * A message as programs see it: its head, its body and its note together. `message_index.ts`
- * explains these three parts.
+ * A message as programs see it, put together from the three parts that `message_index.ts` stores.
+ * The _head_ has the state, and is also in memory. The _body_ has the value and the options, and
+ * the _note_ has the errors, the progress and the result.
  *
  * @module
  */
@@ -34,6 +35,7 @@ export function readMessage(
     valueBytes: value.length,
     state,
     attempt: head.attempts + 1,
+    // If the queue keeps only a completed message's result, this time has moved into the head.
     enqueuedAtMs: body?.enqueuedAtMs ?? head.enqueuedAtMs ?? 0,
     dueAtMs: head.dueAtMs,
     priority: head.priority,

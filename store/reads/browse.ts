@@ -128,6 +128,8 @@ export function* browse(
         }
         bytes += (folder ?? meta.key).length;
       }
+      // The scan begins anew after a folder, to jump over the folder's other keys. It also does so
+      // after much work, as with long keys, because the meter can pause only between two scans.
       if (folder === null && !isFull() && work < before + 2 * KEYS_PER_STEP) {
         continue;
       }
@@ -164,6 +166,7 @@ function* measureFolder(
   let sum = 0;
   let skipped = 0;
   while (rest !== null && sampled < wanted && skipped < SKIPPED_KEYS_MAX) {
+    // The more keys were skipped, the larger the next scan, so that many deletes take few scans.
     const keysMax = Math.min(SAMPLE_KEYS + skipped, KEYS_PER_STEP);
     if (meter(keysMax)) yield;
     const part: ScanPart = view.scan(rest, { at: view.point, keysMax });

@@ -1,6 +1,14 @@
 /**
  * Finds the doubtful records of an index (`store/indexes/doubts.ts`) that the client of a query has
- * still to check.
+ * still to check, for `index_query.ts` and `scan.ts`. A client _checks_ a record by reading it with
+ * its schema and upgrades, to see that the result has the index entries that the store has. A query
+ * only learns whether such records remain (`mayFindAny`). The client then lists them (`page`).
+ *
+ * The index _tracks_ its doubtful records with one key for each, the doubt. These keys sort by
+ * _kind_, a text with the record's version and gaps, and then by revision. So the checked records
+ * come first in each kind, and a search jumps over them. The request says what its client has
+ * checked, and the index's _mark_ says up to which revision some client has checked the older
+ * versions (`store/indexes/index_check.ts`).
  *
  * An index may lack doubts: at a past revision, while it is adding them, or if only clients that
  * can't write have the newest upgrade of the schema, because only a write makes an index track an
@@ -142,14 +150,17 @@ export class DoubtSearch {
     return { records, doubts: { kinds, unawareIndex, remain, cursor } };
   }
 
-  /** See the field of `Doubts` in `proto/kvstore.proto`. */
+  /**
+   * The index, or its declaration, if it has never heard of the client's number of upgrades. The
+   * client can then announce that number, so that later searches needn't read all changed records.
+   */
   #unawareIndex(): Index | undefined {
     const { index, doubts, tenantPrefix } = this.#found;
     if ((doubts?.upgrades ?? 0) >= this.#upgrades) return undefined;
     return tenantPrefix === undefined ? index : declaringIndexOf(index)!;
   }
 
-  /** Walks the doubts. Of each run of checked records, only the first is a candidate. */
+  /** Walks the doubts. Of the checked records of each kind, only the first is a candidate. */
   *#visitDoubts(
     visit: Visitor,
     { from, expected }: { from: string; expected: number },
