@@ -60,10 +60,12 @@ export function withSelectedPaths(
 export function countUsedFields(
   { equals = [], anyOf = [], range, startsWith }: IndexFilter,
 ): number {
+  // An alternative of `anyOf` is a value for one field, or an array of values for several fields.
   return equals.length + anyOf.slice(0, 1).flat().length +
     ((range ?? startsWith) === undefined ? 0 : 1);
 }
 
+/** The paths that select: the indexed fields that the query uses, and the index's own `where`. */
 function selectedPathsOf(query: Query): PropertyPath[] {
   const { fields = [], where = {} } = query.index;
   return fields.slice(0, countUsedFields(query))
