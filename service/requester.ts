@@ -24,6 +24,7 @@ export function namesOf({ caller, reader }: Requester): RequesterNames {
   const from = clientAddressOf(reader);
   const peer = reader?.getPeer?.();
   return {
+    // A caller with an invalid token keeps the name that the token claims, which proves nothing.
     user: isUnverified(caller) ? "anonymous" : name,
     from: from ?? "this node",
     via: peer === from ? undefined : peer,

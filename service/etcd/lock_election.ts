@@ -12,6 +12,8 @@
  * linearizable read. By the end of that round trip, the node has also read the cancellation.
  * `late_unlock.ts` covers an `Unlock` whose cancellation never arrives.
  *
+ * A cancelled call ends with etcd's error `watchCanceled`, whose gRPC status is CANCELLED.
+ *
  * @module
  */
 
@@ -59,6 +61,7 @@ const SESSION_TTL_MS = 60_000;
 const RENEW_MS = 20_000;
 const RETRY_MS = 100;
 
+/** The requests of this client are detached from the call, and go on if the call is cancelled. */
 function clientOf(
   { service, stopping }: EtcdContext,
   { caller, reader }: CallOptions,
@@ -220,6 +223,8 @@ async function acquire(
   const limits = { signal, givesUp: () => context.service.detours.length > 0 };
   try {
     const attempt = () => candidate.enter(request.value, signal);
+    // After an unknown outcome, the key may be in the queue, so the call persists like a call that
+    // waits. After any other error, this node doesn't repeat the first attempt.
     const place = await attempt().catch((error) => {
       if (!hasCode(error, "OUTCOME_UNKNOWN")) throw error;
       return persist(attempt, limits);

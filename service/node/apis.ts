@@ -125,6 +125,9 @@ export class Apis {
     if (path === UNLOCK_PATH) {
       refuseLateUnlock({ receivedMs: call.receivedMs ?? performance.now() });
     }
+    // A call of a user who seems to have no permission is passed on anyway, because this node may
+    // not know a new user yet. The other node gets a renewed token, because it doesn't know when
+    // the client last used the token, and could take the token for expired.
     const isUnverified = !admin.authentication.mayUse(credentials, database);
     const renewToken = () => admin.authentication.renew(credentials);
     return { ...target, isUnverified, renewToken };

@@ -16,6 +16,7 @@ const DEADLINE_MARGIN_MS = 100;
 
 /** The caller and the time limit of a call, for the service. */
 export interface HandlerOptions extends CallOptions {
+  /** The call that will read the response. The service drops the reads of a cancelled call. */
   readonly reader: ServerCall;
 }
 
@@ -40,7 +41,8 @@ export function callerOf(call: ServerCall, { admin }: ApiOptions): Caller {
 
 /**
  * Adds to a caller how many shards its client knows, if the call names a shard with that number.
- * From the number, a shard sees whether the client has missed one of its splits.
+ * For example, `events#2/4` is shard 2 for a client that knows 4 shards. From the number, a shard
+ * sees whether the client has missed one of its splits.
  */
 export function atShard(
   { info: { database } }: ServerCall,
