@@ -107,6 +107,10 @@ export function revertAction(span: Span): Action {
   };
 }
 
+/**
+ * Runs the revert, and returns what the dialog shows at the end. The _way back_ is a link to the
+ * history from just before the revert, where the user can undo the revert.
+ */
 async function revert(
   span: Span,
   { report, signal }: ActionContext,
@@ -121,6 +125,7 @@ async function revert(
   const wayBack = ["You can take this revert back from ", link, "."];
   const progressAt = (reverted: number): Progress => ({
     done: `${counted(reverted, "key")} reverted`,
+    // `isExact` is false if one more step has an unknown outcome, and so may have changed keys.
     wayBack: (isExact) =>
       (reverted > 0 || !isExact) &&
       p(null, "To finish, close this dialog, and revert again. ", wayBack),

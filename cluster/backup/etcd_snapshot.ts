@@ -48,6 +48,7 @@ export async function openEtcdSnapshot(
   { isUnverified = false } = {},
 ): Promise<Backup> {
   const { size, mtime } = await Deno.stat(path);
+  // A bbolt file has whole pages, so its size is a multiple of 512 bytes unless a digest follows.
   const isBare = isUnverified && paddingBytes(size) === 0;
   const digest = isBare ? "unverified" : await verifiedDigest(path);
   // A snapshot doesn't say when it was made, so use the modification time of its file.
