@@ -68,7 +68,8 @@ export class DkvRateLimitStore {
   async decrement(key: string): Promise<void> {
     const keys = await this.#keys();
     key = await storableKey(keys, key);
-    // The guard keeps the count from falling below 0.
+    // The guard keeps the count from falling below 0. It also fails if the window has ended,
+    // because every comparison of a missing key's value is false.
     await keys.atomic()
       .guard({ key, value: "0", relation: "notEqual" })
       .increment(key, { by: -1 })

@@ -7,9 +7,13 @@
  *     {"keyBase64":"/wA=","valueBase64":"AAEC"}
  *     {"revision":1234,"crc32":2768625435}
  *
- * The first line of an export is a revision that the cluster had reached. Bytes that aren't UTF-8
- * are encoded as base64, in a field with another name, so that an import restores exactly what was
- * exported. The checksum covers all earlier lines, without their newlines.
+ * The first line of an export has a revision that the cluster had reached. An import into an unused
+ * database continues above that revision, so that the fencing tokens of locks don't recur. The line
+ * also announces the checksum, so that an import notices an export that was cut short.
+ *
+ * Bytes that aren't UTF-8 are encoded as base64, in a field with another name, so that an import
+ * restores exactly what was exported. The checksum covers all earlier lines, without their
+ * newlines.
  *
  * @module
  */

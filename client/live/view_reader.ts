@@ -1,9 +1,12 @@
 /**
- * Answers the reads of one run of a live view's function (`live_view.ts`), each from the first of
- * these sources:
+ * A _live view_ (`live_view.ts`) calls a function of the program that only reads, and calls it
+ * again after a change has outdated one of its reads. Each such call is a _run_. This module
+ * answers the reads of one run, each from the first of these sources:
  *
- * 1. An equal read of another view at the same revision (`snapshots.ts`).
- * 2. The view's last run, if no change has touched the read (`kept_answers.ts`).
+ * 1. An equal read of another view at the same revision. A _snapshot_ is such a revision, with the
+ *    answers that the client's views have got there (`snapshots.ts`).
+ * 2. An answer that the view has _kept_ from its last run, if no change has touched the read
+ *    (`kept_answers.ts`).
  * 3. A request.
  *
  * Two reads are equal if they have the same id. An id is made of the whole request, and of the
@@ -114,7 +117,10 @@ export class ViewReader implements SharedReader {
   #reached: Promise<boolean> | undefined;
   readonly #answers = new Map<string, KeptAnswer>();
   #bytes = 0;
-  /** How many reads have begun, and have no answer in `#answers`. */
+  /**
+   * How many reads have begun, and have no answer in `#answers`. If there are any, a change can
+   * outdate the run although it touches none of the kept answers.
+   */
   #unkept = 0;
   /**
    * For the reads that this run shares, and that other views have sent before its start: how long
@@ -161,6 +167,10 @@ export class ViewReader implements SharedReader {
     return this.#snapshot.pinned;
   }
 
+  /**
+   * Asks the store for the current revision, in one request with the run's first read. If the view
+   * has kept an answer to that read, which may still be right, a cheap probe replaces the read.
+   */
   #pinItself(
     read: Operation,
     { first, send, shared }: OwnPin & { shared: SharedShardKey },
@@ -257,7 +267,13 @@ export class ViewReader implements SharedReader {
       send: () => send().then(measurePage),
     });
 
-  /** The totals are one answer, because a record can move between the calls of their scan. */
+  /**
+   * Completes the totals of a scan, such as its counts and sums. If another view or the last run
+   * has these totals, it adds them to the scan's filter, and returns false. Otherwise, it yields
+   * the `candidates`, which the caller adds to the filter, shares the result, and returns true.
+   *
+   * The totals are one answer, because a record can move between the calls of their scan.
+   */
   async *totals(
     scan: Scan,
     candidates: AsyncIterable<Match>,
@@ -316,6 +332,7 @@ export class ViewReader implements SharedReader {
       if (kept !== undefined) return this.#keep(id, kept) as Answer;
     }
     const { answer, bytes, hasTtl } = await this.#share(read);
+    // An answer that shows a TTL isn't kept, because no watch tells of a renewal either.
     const reads = !hasTtl && !hidesKeys && read.readsOf?.(answer);
     if (!reads) return answer;
     const kept = {

@@ -32,7 +32,10 @@ export interface ListenerRoute {
   readonly leaseOwner: Owner;
   /** The queue of a message. Only a listener of all tenants gets an `origin` with each message. */
   sourceOf(origin: api.MessageOrigin | undefined): MessageSource;
-  /** True if the messages of this queue come by this route. */
+  /**
+   * True if the messages of this queue come by this route. When a split divides a session, this
+   * tells which half takes over a message. The route to one queue is never divided.
+   */
   covers(queue: Key): boolean;
   /**
    * The routes that replace this route, after a stream has failed with `error`.

@@ -44,12 +44,16 @@ export class SuspectGate {
       this.#waitsUntil(endMs, nowMs);
   }
 
-  /** False if the message must wait. If true, the caller must start the message. */
+  /**
+   * False if the message must wait. If true, the caller must start the message. `isIdle` is true if
+   * no job of the listener counts as running.
+   */
   admit(
     held: HeldJob,
     { nowMs, isIdle }: { nowMs: number; isIdle: boolean },
   ): boolean {
     if (this.isShut(nowMs)) return false;
+    // The store sets `crashes` only for a suspect, and then even if the number is 0.
     const { crashes } = held.message;
     if (crashes === undefined) {
       this.#drainEndMs = this.#isolated = null;
@@ -57,6 +61,7 @@ export class SuspectGate {
     }
     this.#drainEndMs ??= nowMs + DRAIN_MS;
     if (!isIdle && this.#waitsUntil(this.#drainEndMs, nowMs)) return false;
+    // Another suspect runs in this process. The promise resolves when the next suspect may start.
     if (isolation.reserved !== null) {
       void isolation.reserved.then(this.#retry);
       return false;
