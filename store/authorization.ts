@@ -166,9 +166,11 @@ function refusalOfAccess(access: Access, rules: Rules): ErrorResult | null {
       return privileges.roles.includes(access.role)
         ? null
         : privileges.denied("read roles of others");
+    // Facts about a database other than its keys, such as its revision or when a lease expires.
     case "inspect":
     case "inspectData":
       return refusalOfDatabase(privileges);
+    // What any user may know, such as the members of the cluster.
     case "look":
       return null;
     case "backUp":
@@ -184,7 +186,7 @@ function refusalOfStore(
 ): ErrorResult | null {
   const { privileges, keys, leases } = rules;
   // A rename gives the new key the lease of the old key. So the user needs the same permission as
-  // for attaching a key to that lease.
+  // for attaching a key to that lease. `writable` is null if the user may write all keys.
   const mayRefuseLease = privileges.writable !== null && leases.size > 0;
   const moved = from === undefined || from === key || !mayRefuseLease
     ? undefined

@@ -31,6 +31,8 @@ export function refusalOfLongKey(
 ): ErrorResult | null {
   // The keys of these requests come from the history, not from the client.
   if (request.type === "revert" || request.type === "undo") return null;
+  // The log entries of dkv 0.3.0 are replayed without the limit. Otherwise, the replay would lose
+  // acknowledged writes.
   const key = takesLongKeys(store) ? null : findIn(footprint, longKeyOf);
   if (key === null) return null;
   return errorResult(
@@ -43,6 +45,7 @@ export function refusalOfLongKey(
 function longKeyOf(access: Access): Key | null {
   if (access.type === "store") return isLong(access.key) ? access.key : null;
   if (access.type !== "useDenoKv") return null;
+  // A message of Deno KV stores its value under these keys if it can't be delivered.
   return access.keysIfUndelivered?.find(isLong) ?? null;
 }
 

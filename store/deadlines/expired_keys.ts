@@ -28,7 +28,10 @@ export class ExpiredKeys {
     this.#store = store;
   }
 
-  /** See {@linkcode StoreState.expiredUntilMs}. */
+  /**
+   * The Unix time up to which keys have expired. It is the wall time, but doesn't go back with the
+   * clocks while expired keys await their delete.
+   */
   get untilMs(): number {
     return this.#store.state.expiredUntilMs;
   }
@@ -51,8 +54,10 @@ export class ExpiredKeys {
   }
 
   /**
-   * Call for a key that the footprint doesn't name, such as the owner of a unique value. If the key
-   * has expired, the command must leave the work that depends on the key to a later command.
+   * True if a key has expired, but still exists. The command must then leave the work that depends
+   * on the key to a later command. Call it for a key that the command's footprint doesn't name,
+   * such as the owner of a unique value: before a command runs, the store deletes only the expired
+   * keys of its footprint.
    */
   isInTheWay(key: Key): boolean {
     const record = this.exist ? this.#store.mvcc.find(key) : undefined;

@@ -42,6 +42,8 @@ export function* deleteBatch(
   let deleted = 0;
   let visited = 0;
   let bytes = 0;
+  // A delete takes disk space until a compaction. This is how much the batch may still take, which
+  // is Infinity unless the disks lack room.
   let roomBytes = rules.deleteBytesMax;
   for (const record of records) {
     if (keys.stepBudget.meter(WORK.row)) yield;
@@ -57,6 +59,7 @@ export function* deleteBatch(
     const isExpired = expired.has(record);
     if (!isExpired) deleted++;
     keys.deleteRecord(record, revision, { isExpired });
+    // Deletes the record's index entries now, so that they count for `versionsMax`.
     if (keys.hasUpkeep) yield* keys.finishUpkeep();
   }
   return { deleted, next: null };

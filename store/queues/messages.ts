@@ -16,6 +16,19 @@
  * An enqueue with `rerun` may name the id of a running message. The new message is then blocked as
  * that message's "rerun", and replaces it when the delivery ends, however it ends.
  *
+ * A message has three parts (`proto/entry.proto`). Its _body_ is what the enqueue wrote, such as
+ * the payload. Its _note_ has the errors, the progress and the result that handlers have reported.
+ * Its _head_ is the small, changing rest, which stays in memory. Among the fields of a head:
+ *
+ * - `turn` sorts the ready messages of one priority, and `arrival` sorts the messages that wait for
+ *   one ordering key. Both are numbers from the store's sequence.
+ * - `attempts` counts the deliveries that have ended, unless the handler never started. `failures`
+ *   counts the failed deliveries that have used up a retry.
+ * - `losses` counts the listeners that were lost while they held the message. After several losses,
+ *   the message is _isolated_: its listener gets no further message while it runs. `crashes` counts
+ *   the losses that are blamed on the message.
+ * - `hasSharedHolder` is true if the message's listener serves the queues of all tenants.
+ *
  * @module
  */
 
@@ -313,7 +326,10 @@ export class Messages {
     this.#changes.messageChanged(queue, head);
   }
 
-  /** Makes the success of a message final. It keeps its ordering key until its delivery ends. */
+  /**
+   * Makes the success of a message final while its handler still runs. The message stays running,
+   * and keeps its ordering key, until its delivery ends. It then completes, however that happens.
+   */
   succeed(queue: QueueIndex, head: Head, result: Uint8Array | undefined): void {
     const progress = this.#index.note(head)?.progress;
     const note = encode(writeMessageNote, { errors: [], progress, result });
@@ -339,6 +355,7 @@ export class Messages {
       result,
     });
     const holding = this.#index.heads.holdingQueue(queue, head);
+    // Tells `hand_out.ts` whether the jobs of this queue or declaration are quick.
     noteCompletion(holding, head, this.#writer.nowMs);
     if (this.#giveWayToRerun(queue, head)) return;
     this.#kept.complete(queue, head, { result, deliveredAtMs });
@@ -348,7 +365,8 @@ export class Messages {
 
   /**
    * Schedules the retry of a running message that has failed. If it has no retry left, or its
-   * listener gives up, it is dead.
+   * listener gives up, it is dead. With `retryAfterMs`, the listener chooses the pause itself, and
+   * the failure uses up no retry.
    */
   fail(
     queue: QueueIndex,
@@ -391,6 +409,7 @@ export class Messages {
     if (head.hasSucceeded) return this.complete(queue, head, {});
     const { rateLimit } = this.#settings.of(queue);
     if (rateLimit) forgetDelivery(queue.state, rateLimit, head.deliveredAtMs);
+    // Tenants take turns at a shared listener, and this tenant has used its turn in vain.
     if (head.hasSharedHolder) returnTurn(queue, head);
     this.release(queue, head, "unstarted");
   }

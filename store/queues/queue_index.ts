@@ -3,8 +3,14 @@
  * operation takes at most logarithmic time. Everything here follows from the heads of the messages,
  * so a replica that loads the heads from its disk gets the same answers as the others.
  *
- * `head.ts` explains heads, turns and suspects, `messages.ts` the states and reruns, and
- * `kept_messages.ts` what remains of completed messages.
+ * - A _head_ is the small, changing part of a message, without its payload (`head.ts`).
+ * - A message's _turn_ is a number from the store's sequence. It sorts the ready messages of one
+ *   priority, and the messages that have ended.
+ * - A _suspect_ is a message whose listeners were lost so often that it may be what crashes them.
+ * - A _rerun_ is a message that waits for the running message with the same id, and then replaces
+ *   it. `messages.ts` explains reruns and the states.
+ * - `keep` is the setting by which a queue keeps its completed messages for a while. Without it, at
+ *   most the result and the id of such a message remain (`kept_messages.ts`).
  *
  * @module
  */
@@ -62,7 +68,10 @@ const EMPTY_SETS = {
    * message has to move when the version rises, and loading a message needs no version.
    */
   earlySuspects: newSortedSet<Head>(ORDER.ready),
-  /** The completed messages with `isResultOnly`. They are apart, because `keep` ignores them. */
+  /**
+   * The messages that have completed without `keep`, and stay only for their results. They are
+   * apart, because a later `keep` ignores them.
+   */
   results: newSortedSet<Head>(ORDER.turn),
   /** The "bare ids": completed messages of which only the id is kept. */
   bareIds: newSortedSet<Head>(ORDER.turn),
@@ -184,6 +193,7 @@ export class QueueIndex {
     state: MessageState,
     pick: (set: SortedSet<Head>) => Head | undefined,
   ): Head | undefined {
+    // Only `ready` and `completed` have several sets. For the other states, nothing is compared.
     const firstOf = state === "ready" ? firstReady : firstEnded;
     let first: Head | undefined;
     for (const name of SETS_OF[state]) {
@@ -198,6 +208,7 @@ export class QueueIndex {
    * cursor means the beginning. The caller may change or remove messages meanwhile.
    */
   *inOrder(state: MessageState, cursor = ""): Generator<Head> {
+    // Each order compares `number` last, so `number - 1` is just before the cursor's message.
     const start = headAtCursor(cursor);
     let head = start === null
       ? this.first(state)
