@@ -135,7 +135,7 @@ async function readEntry(
 
 /**
  * The folders and keys that the user's roles allow reading. The tree shows them as its top level if
- * the user may not browse the whole database.
+ * the user may not browse the whole database. Their sizes are unknown, so they have 0 keys.
  */
 async function permitted(
   { name }: DatabaseInfo,
@@ -217,6 +217,8 @@ type LevelProps = PageProps & Query & { readonly isTop?: boolean };
 function Level(props: LevelProps): ComponentChildren {
   const { prefix, search = "", start = "", isTop, database, isStale } = props;
   const id = JSON.stringify([prefix, search]);
+  // The `id` for which the user has clicked "Show more". Another prefix or search has another id,
+  // and so shows only its first page.
   const [extended, extend] = useState("");
   const load = (signal: AbortSignal) =>
     browse(props, { prefix, search, start }, signal).catch(async (error) => {
@@ -422,8 +424,10 @@ function startOf({ key, isFolder }: Item): Bytes {
 
 function FolderPanel(props: IndexesProps): VNode {
   const { database, isStale, prefix } = props;
+  // The parameter `field` of the URL, even an empty one, opens the form that filters by a field.
   const hasForm = "field" in props.parameters && !isOfDenoKv(prefix);
   const filter = hasForm ? filterOf(props.parameters) : null;
+  // A note replaces the button Delete for a prefix such as `user/1`, which also selects `user/10`.
   const refusal = partialPrefixNote(prefix, "delete");
   const load = async (signal: AbortSignal) => {
     const kv = await node.client(database.name);

@@ -320,6 +320,11 @@ function deleteAction(props: QueryProps, count: number): Action {
   };
 }
 
+/**
+ * Deletes the records in batches, and offers a _way back_: a link to the page History with the
+ * period of the delete, where the user can revert it. So it asks the history for the moment before
+ * the first batch, and at the end for the time of the last change.
+ */
 async function deleteRecords(
   props: QueryProps,
   { count, report, signal }: ActionContext & { count: number },
@@ -342,6 +347,7 @@ async function deleteRecords(
   const { nowMs: atMs, revision } = await history.bounds({ ...keys, signal });
   const progressAt = (deleted: number, untilMs?: number): Progress => ({
     done: `${counted(deleted, "record")} deleted`,
+    // `isExact` is false if the outcome of a batch is unknown, so that it may have deleted records.
     wayBack: (isExact) =>
       (deleted > 0 || !isExact) &&
       wayBackOfDelete({ database, prefix, atMs, revision, untilMs }),

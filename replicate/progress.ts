@@ -92,8 +92,9 @@ export class Inflights {
 /** The leader's state for one follower. */
 export class Progress {
   /**
-   * True if the follower was in the last majority that committed an entry. A thrifty flush sends
-   * entries only to such followers (see `isThrifty` in `effect.ts`).
+   * True if the follower was in the last majority that committed an entry. A _flush_ makes the
+   * leader send its new entries. A _thrifty_ flush saves messages by sending them only to such
+   * followers, which is enough to commit (see `isThrifty` in `effect.ts`).
    */
   #isPrompt = true;
   /**

@@ -3,6 +3,9 @@
  * briefly, counts the time in which it has run, and sends the pulses that are due. A pulse tells
  * another node that this node is running, although its messages are late (`../pulse.ts`).
  *
+ * The count is in shared memory, in the slot `AWAKE_MS`. A slow disk or a busy main thread doesn't
+ * stop the count, but a freeze of the whole process does, so the main thread can tell them apart.
+ *
  * @module
  */
 
@@ -47,7 +50,8 @@ async function run(): Promise<void> {
   Atomics.store(shared, HAS_STARTED, 1);
   while (Atomics.load(shared, MUST_STOP) === 0) {
     // Block the thread unless it needs its event loop, because a timer of Deno 2.9.3 wakes the
-    // thread up to four times.
+    // thread up to four times. The event loop is needed for sockets, and to receive the targets
+    // that the main thread has posted, which `UNREAD_TARGETS` counts.
     if (hasSockets || Atomics.load(shared, UNREAD_TARGETS) > 0) {
       await new Promise((resolve) => setTimeout(resolve, SLEEP_MS));
     } else Atomics.wait(shared, MUST_STOP, 0, SLEEP_MS);
@@ -82,8 +86,11 @@ function sendPulses(step: WatchdogStep): boolean {
 }
 
 /**
- * The CPU time of the whole process. Deno has this function without declaring its type. The same
- * function of `node:process` would cost the thread 9 MB.
+ * The CPU time of the whole process. A stalled process that uses almost none is probably waiting
+ * for a disk that hangs, and sends no pulses.
+ *
+ * Deno has this function without declaring its type. The same function of `node:process` would cost
+ * the thread 9 MB.
  */
 function usedCpuMs(): number {
   const deno = Deno as unknown as {

@@ -123,6 +123,7 @@ export class BatchWriter implements AsyncDisposable {
     const lease = expiresAtMs < Infinity ? leaseOfDeadline(expiresAtMs) : 0n;
     const name = toLatin1(key);
     const bytes = key.length + value.length;
+    // Every cluster accepts this many operations in a transaction, whatever its settings.
     const isFull = this.#puts.size >= LIMITS.transactionOperationsSettingMin ||
       (this.#bytes + bytes > BATCH_BYTES && this.#puts.size > 0);
     if (isFull || this.#busy.has(name)) {

@@ -56,6 +56,8 @@ export function* verifySteps(db: DatabaseSync, path: string): Steps<void> {
   const problem = integrityProblem(db);
   if (problem !== null) throw corruptError(path, problem);
   yield;
+  // The redo log would record statements that write, so it stays empty. The functions that decode
+  // a row, such as `recordOf`, throw if its checksum is wrong.
   const sql = prepareStatements(db, new RedoLog());
   for (const name of SAVED_NAMES) readSaved(sql, { name, path });
   yield* new VersionTable(sql, { path }).verify();
@@ -72,6 +74,7 @@ export function* verifySteps(db: DatabaseSync, path: string): Steps<void> {
     after = page.map((row) => leaseOf(row, path)).at(-1)?.lease.toString();
     yield;
   }
+  // A session's `place` is the number of its row, which orders sessions by their last activity.
   const [lastPlace] = sql.session.placeMax.get()!;
   for (let place = 0, count = 1; place <= lastPlace; count++) {
     const row = sql.session.firstFrom.get(place);

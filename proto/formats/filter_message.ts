@@ -49,6 +49,10 @@ export interface FilterMessage extends Conditions {
     readonly groupBy?: string | undefined;
     readonly plan?: PlanMessage | undefined;
   } | undefined;
+  /**
+   * Set if the client's upgrades or defaults can make a read differ from the stored record. The
+   * node then leaves the records that may differ to the client, which tests them itself.
+   */
   readonly form?:
     | { readonly upgrades: number; readonly hasDefaults: boolean }
     | undefined;
@@ -112,6 +116,8 @@ export function checkSize(message: FilterMessage): void {
     totalsGroupFieldsMax: CLIENT_LIMITS.totalsGroupFieldsMax,
   });
   const size = { conditions: 0, values: 0, bytes: bytesOf(fieldsOfPlan(plan)) };
+  // `above` is the length of the paths of the enclosing conditions. It counts again for each inner
+  // condition, whose path from the top of the record begins with these paths.
   const add = ({ conditions }: Conditions, level: number, above: number) => {
     checkLimit([level, "levels of or, and and some"], {
       filterLevelsMax: CLIENT_LIMITS.filterLevelsMax,

@@ -68,7 +68,7 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
       else: [],
     }, options).catch(async (error) => {
       // As in etcd, an unknown lease is reported before an unknown key, except inside a
-      // transaction.
+      // transaction. `leases.get` throws LEASE_NOT_FOUND for such a lease.
       if (error.code === "KEY_NOT_FOUND" && operation.lease) {
         const { lease } = operation;
         checkLease(lease);
@@ -104,6 +104,8 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
     if (revision < 0 || (revision === 0 && compactRevision > 0)) {
       throw new EtcdError("REVISION_COMPACTED");
     }
+    // Revision 0 compacts nothing, so the call only waits until this replica is up to date. Any
+    // user may `look`.
     if (revision === 0) await service.admit({ type: "look" }, options);
     else await service.maintenance.compact({ revision }, options);
     if (physical) await service.maintenance.waitForCompaction(options);

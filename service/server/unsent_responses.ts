@@ -84,6 +84,8 @@ export class UnsentResponses {
  * limit as long as the unread responses keep no other client waiting.
  */
 export function stalledTicksMax(resources: NodeResources): number {
+  // This budget counts the unread responses of all clients. While it is exceeded, other clients
+  // don't just wait: the reads in their pipelines fail with OVERLOADED.
   if (resources.unsentBytes.isExceeded) return 1;
   const isInTheWay = resources.unsentRangeBytes.isExceeded ||
     resources.unsentRangeBytes.waiting > 0 ||
