@@ -65,7 +65,11 @@ export function groupToCut(
   return database.groups[ownerAt(cut, layout)]!;
 }
 
-/** True if each cut divides a range in two, and leaves neither part empty. */
+/**
+ * True if each cut divides a range in two, and leaves neither part empty. A cut is a position on
+ * the line of hashes. A database is created with `base` shards of `INITIAL_WIDTH` positions each,
+ * so a range already begins at each multiple of that width.
+ */
 export function areValidCuts({ base, cuts }: ShardLayout): boolean {
   return base >= 1 && new Set(cuts).size === cuts.length &&
     cuts.every((cut) =>
@@ -73,7 +77,10 @@ export function areValidCuts({ base, cuts }: ShardLayout): boolean {
     );
 }
 
-/** What the placement of a new group says about its shard. Its replicas begin with these values. */
+/**
+ * What the placement of a new group says about its shard. Its replicas begin with these values. A
+ * client that knows fewer than `shardsMin` shards has missed a split, and is wrong about `range`.
+ */
 export function shardFieldsOf(
   layout: ShardLayout,
   shard: number,

@@ -1,7 +1,13 @@
 /**
  * Reads the layers of a tree (`tree.ts`) as one sorted map of keys to their versions. The results
- * don't depend on how the versions are divided among the layers. `layer.ts` explains layers, items,
- * summaries and tombstones.
+ * don't depend on how the versions are divided among the layers.
+ *
+ * The tree is a log-structured merge tree. Each _layer_ (`layer.ts`) has the changes of one period,
+ * either in memory or as a _run_, a B-tree on disk. A layer has one _item_ for each changed key:
+ * the key's versions from that period, and whether the key existed before them. The version of a
+ * delete is a _tombstone_. Each branch of a run has a _summary_ of the items below it, with their
+ * newest revision, and the number of keys that they add less the number that they remove. A _span_
+ * is a range of keys.
  *
  * - A read of a revision takes the first version that isn't newer, from the newest layer that has
  *   such a version. Diffs and reverts skip the branches whose newest revision is too old.
@@ -25,7 +31,10 @@ import { type LayerIterator, MergingIterator } from "./merging_iterator.ts";
 import { Run } from "./run.ts";
 import { isPut, logicalBytesOf } from "./version.ts";
 
-/** A layer, of which a merge has consumed the keys before `start`. */
+/**
+ * A layer, of which a running merge has consumed the keys before `start`. The merge may have freed
+ * their pages, so no read may look for these keys in this layer.
+ */
 export interface OpenLayer {
   readonly layer: Layer;
   readonly start: Key;
@@ -56,15 +65,16 @@ export type Visitor = (newest: KeyVersion) => boolean;
 const READ_AHEAD_BYTES = { first: 1, max: 16 * KIB, factor: 16 } as const;
 
 /**
- * About how long it takes to find a span in one cached layer, and to skip one slot of a tombstone
- * (`../budgets/key_slots.ts`), whose key is copied out of its page. The layers differ between
- * replicas, and units of work (`base/resources/work.ts`) must not. So this work counts as time of
- * the step instead.
+ * About how long it takes to find a span in one cached layer, and to skip one slot of a tombstone,
+ * whose key is copied out of its page. A _slot_ stands for up to 512 bytes of a key
+ * (`../budgets/key_slots.ts`). The layers differ between replicas, and units of work
+ * (`base/resources/work.ts`) must not. So this work counts as time of the step instead.
  */
 const ESTIMATED_MS = { search: 0.005, skipSlot: 0.0005 } as const;
 
 /**
- * A long tombstone counts as several keys, but as no more than this: it then has a leaf of its
+ * A visit turns to the search by counts after `skippedKeysMax` tombstones in a row. A tombstone
+ * with a long key counts once for each slot, but no more often than this: it then has a leaf of its
  * own, and the search by counts reads dozens of such leaves, too.
  */
 const SKIPPED_SLOTS_MAX = 8;
@@ -90,9 +100,10 @@ export class TreeReader {
   }
 
   /**
-   * Like {@linkcode at}, but also trusts the filter of prefixes, as a visit of the key would. The
-   * check of all keys (`../key_index/key_sum.ts`) uses it, and would spend most of its time on real
-   * visits.
+   * The newest version of a key; null if there is none, or if either Bloom filter misses the key.
+   * Runs have a filter of keys, which {@linkcode at} trusts, and a filter of prefixes, which a
+   * visit trusts (`bloom_filter.ts`). The check of all keys (`../key_index/key_sum.ts`) uses this
+   * method, and would spend most of its time on real visits.
    */
   newestByBothFilters(key: Key): KeyVersion | null {
     for (const { layer, start } of this.layers) {
@@ -196,6 +207,7 @@ export class TreeReader {
     let { start: low, end: high } = span;
     let keysFromLow = rank;
     for (const { layer, start } of this.layers.toReversed()) {
+      // `bisect` is a binary search over the layer's keys, which true directs to the later keys.
       layer.bisect((key) => {
         if (key <= low || key < start) return true;
         if (key < high) {
@@ -246,6 +258,7 @@ export class TreeReader {
     return iterators;
   }
 
+  /** The hash for the Bloom filters of prefixes; null unless the span lies within one prefix. */
   #prefixHashOf({ start, end }: KeySpan): number | null {
     const prefixBytes = this.context.prefixExtractor(start);
     const hasOnePrefix = prefixBytes > 0 &&
@@ -280,6 +293,8 @@ export class TreeReader {
         const slots = slotsOf(item);
         skipped += Math.min(slots, SKIPPED_SLOTS_MAX);
         this.#timer.add(slots * ESTIMATED_MS.skipSlot);
+        // Charges the skip to the oldest layer with the key. Enough skipped bytes make a merge due
+        // (`tree.ts`), which spares later reads these tombstones.
         iterator.skipKey().skippedBytes += logicalBytesOf(item.key.length);
       }
     }

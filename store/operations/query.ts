@@ -53,8 +53,12 @@ export const QUERY: OperationDefinition<QueryRequest> = {
   },
 
   /**
-   * A transaction without writes only gets into the log if it must follow a write of its client.
-   * It changes nothing, so the query can read in the first phase, where it may still fail.
+   * Runs the query from the log. A transaction without writes only gets there if it must follow a
+   * write of its client; otherwise, `query` below runs instead.
+   *
+   * `apply` is the first phase of an operation, the only phase that may fail. It returns the second
+   * phase, a function that makes the change. The transaction changes nothing, so the query can read
+   * in the first phase, and the function only returns the result.
    */
   *apply(request, execution) {
     const { meter } = execution.budget;
