@@ -1,8 +1,12 @@
 /**
- * Keeps the answers to the reads of a live view's last run (`live_view.ts`), each until a change
- * touches it, so that the next run needn't send these reads again. The next run may use such an
- * answer only once all watches of the view have delivered the revision that the next run reads.
- * Otherwise, a change on its way would make the result mix two revisions.
+ * Keeps the answers to the reads of a live view. A _live view_ (`live_view.ts`) calls a program's
+ * function that only reads, and calls it again when a change has outdated one of its reads. Each
+ * such call is a _run_, and reads one revision.
+ *
+ * Each answer of the last run stays until a change touches it, so that the next run needn't send
+ * that read again. The next run may use such an answer only once all watches of the view have
+ * delivered the revision that the next run reads. Otherwise, a change on its way would make the
+ * result mix two revisions.
  *
  * @module
  */
@@ -82,6 +86,7 @@ export class KeptAnswers {
   noteChange(change: ExaminedChange): boolean {
     if (!this.#all?.isOutdatedBy(change)) return !this.#isComplete;
     for (const [id, { reads, bytes }] of this.#answers) {
+      // With an asynchronous schema, the result may be a promise. The answer is then dropped, too.
       if (reads.isOutdatedBy(change) === false) continue;
       this.#answers.delete(id);
       this.#memory.bytes -= bytes;
