@@ -82,6 +82,7 @@ export function withoutJobs(backup: Backup): Backup {
 function groupWithoutJobs(group: BackupGroup): BackupGroup {
   return {
     ...group,
+    // The stored blocks still have the schedules. Without blocks, a restore reads `versions`.
     blocks: null,
     async *versions() {
       for await (const page of group.versions()) {

@@ -19,7 +19,13 @@ import { ORIGIN } from "../disk/timeline_block.ts";
 import type { GroupId } from "../../store/catalogue/catalogue.ts";
 import type { Cursor } from "./section.ts";
 
-/** The request, with its cursors by group. */
+/**
+ * The request, with its cursors by group. Its other fields are:
+ *
+ * - `clusterId`: the call fails on a cluster with another id. Empty for any cluster.
+ * - `round`: the number of the backup in a series of incremental backups, for the backup's header.
+ * - `group`: set by a node that asks another node for the section of one group. Otherwise empty.
+ */
 export interface BackupRequest extends Omit<RequestMessage, "cursors"> {
   readonly cursors: ReadonlyMap<GroupId, Cursor>;
 }

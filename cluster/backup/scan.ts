@@ -36,11 +36,13 @@ export interface StoredSection extends Section {
   readonly messageScan?: MessageScan;
   /**
    * For each type of data frame, the ranges of the file that contain all the section's frames of
-   * that type. The array has pairs of offsets: start, end, start, end, and so on.
+   * that type. The array has pairs of offsets: start, end, start, end, and so on. A scan finds one
+   * pair, and `archive.ts` adds further pairs when it merges incremental sections.
    */
   readonly extents: Partial<Record<DataType, number[]>>;
 }
 
+/** A frame "mark" is no part of a backup: it separates backups in a file (`changes_file.ts`). */
 export type DataType = Exclude<FrameType, keyof Descriptions | "mark">;
 
 /** What the frames before the frame `section` add to a full section. */
@@ -49,6 +51,7 @@ type Preamble = Pick<StoredSection, "messageScan" | "extents">;
 export interface BackupContents {
   readonly header: Header;
   readonly sections: StoredSection[];
+  /** The groups that were deleted, or that the backup could not read. */
   readonly missing: Missing[];
   readonly warnings: string[];
 }
@@ -90,6 +93,7 @@ export async function scanNext(
   };
   let checksum = prefixCrc(prefix);
   let preamble: Preamble | null = null;
+  // A section that never gets its frame `sectionEnd` has failed, and is left out without an error.
   let open: StoredSection | null = null;
   let keys = 0;
   for (;;) {

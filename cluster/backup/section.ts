@@ -205,7 +205,10 @@ function begin(
   });
 }
 
-/** What a section says about the splits of its shard. */
+/**
+ * What a section says about the splits of its shard. `heldChild` is the child of the last split,
+ * until the shard begins to trim the child's keys.
+ */
 function splitFields(
   { shard }: StoreState,
 ): Pick<Section, "splits" | "heldChild"> {
@@ -234,7 +237,7 @@ function* messageFrames(
 
 /**
  * Yields the renewals of the versions that exist at its start, as they are when the scan reaches
- * them.
+ * them. A backup encodes a renewal as the row of a lease, whose id tells the version's position.
  */
 function* renewalFrames(store: SectionSource["store"]): Generator<BackupFrame> {
   const last = store.state.position;
@@ -294,6 +297,7 @@ function* messageLogFrames(
     for (let at = 0; at < block.data.length; at += PAGE_BYTES) {
       yield frameOf("messageLog", block.data.subarray(at, at + PAGE_BYTES));
     }
+    // A block may take several frames, so an empty frame marks its end.
     yield frameOf("messageLog", NO_BYTES);
   }
   return true;

@@ -153,6 +153,10 @@ export class SqliteRows implements Rows {
     return this.file.run(() => this.#versions.remove(positions, onRemoved));
   }
 
+  /**
+   * Stops early if the step's time is up, but not before the second row. The search for a rename
+   * (`store/versions/key_history.ts`) needs two rows on every replica, however slow its disk is.
+   */
   scanVersions(from: number, limit: number): ScannedVersion[] {
     const versions: ScannedVersion[] = [];
     const add = (row: VersionView) =>
@@ -180,6 +184,7 @@ export class SqliteRows implements Rows {
     this.#timeline.add({ type: "removeLease", lease });
   }
 
+  /** Notes the renewal of a TTL for backups. It has no row, because the key index stores it. */
   logRenewal(row: LeaseRow): void {
     this.#timeline.add({ type: "putLease", row });
   }
@@ -326,7 +331,10 @@ export class SqliteRows implements Rows {
     this.file.run(() => allSteps(verifySteps(this.file.db, this.#path)));
   }
 
-  /** Closes the file, which a draft has replaced (`Draft.adopt`), and opens the new file. */
+  /**
+   * Closes the file, and opens the new file that has taken its name, such as a received snapshot
+   * (`draft.ts`). `image` has the contents of a database in memory.
+   */
   reopen({ image }: SqliteFile): void {
     this.file.run(() => {
       this.file.sql.rollback.run();
@@ -380,6 +388,7 @@ export class SqliteRows implements Rows {
     this.file.run(() => this.#versions.flush());
   }
 
+  /** A _record_ here is a named row, such as a user or a database, and not a key with JSON. */
   #putRecord(row: RecordRow): void {
     const { put } = this.file.sql[TABLE_OF_KIND[row.kind]];
     this.file.write(() => put.run(...recordColumns(row)));
@@ -408,8 +417,7 @@ export function openBriefly(
 }
 
 /**
- * Returns the last applied entry and the members that a copy of a replica's file has saved. It also
- * verifies the checksums of all saved values.
+ * Returns the last applied entry and the members that a copy of a replica's file has saved.
  *
  * @throws {DkvError} DATA_CORRUPT
  */
@@ -417,6 +425,7 @@ export function metaOf(
   rows: SqliteRows,
   bootstrap: Configuration,
 ): SnapshotMeta {
+  // These two values are read only to verify their checksums.
   rows.saved("hard");
   rows.saved("start");
   const { appliedIndex: index = 0, appliedTerm: term = 0 } =

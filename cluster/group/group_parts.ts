@@ -10,10 +10,13 @@
  * | `thrifty_sends.ts`      | on the leader, delays the messages that no client waits for       |
  * | `syncs.ts`              | writes entries, and holds back messages until they are durable    |
  * | `applier.ts`            | applies committed entries and snapshots to the store              |
+ * | `jobs.ts`               | runs the group's long work in steps, on the node's scheduler      |
+ * | `lookahead.ts`          | tells whether a read of `default` must wait for a long command    |
  * | `leader_duties.ts`      | proposes what no client asks for, such as expiry and compaction   |
  * | `schedule_planner.ts`   | computes when cron schedules run next, on the leader              |
  * | `index_steps.ts`        | proposes the steps that build and drop indexes, on the leader     |
  * | `trim_steps.ts`         | proposes the deletes after a split, on the leader                 |
+ * | `timer_steps.ts`        | proposes more entries while timers or TTLs are due, on the leader |
  * | `membership_changes.ts` | brings changes of the members to the leader                       |
  * | `leadership.ts`         | hands leadership to another replica                               |
  * | `apply_progress.ts`     | on the leader, knows who is behind in applying the log            |
@@ -98,6 +101,7 @@ export interface CycleHooks {
   readonly isQuotaUsedUp: () => boolean;
   readonly hasBytesQuota: () => boolean;
   readonly isQuotaTight: () => boolean;
+  /** True while this replica leads, and must review its cron schedules or has overdue ones. */
   readonly isReviewingSchedules: () => boolean;
 }
 
@@ -119,7 +123,8 @@ export function createParts(
   const { disk, settings, origin, outputs, budgets = new GroupBudgets() } =
     options;
   // Each process numbers its read rounds and membership changes from another start. Otherwise, a
-  // late response to the process before a restart could confirm a read or refuse a change.
+  // late response to the process before a restart could confirm a read or refuse a change. `origin`
+  // is a random number that is new after each restart.
   const firstId = (origin % 2 ** 20) * 2 ** 32;
   const commandBytesMax = commandBytesMaxOf(settings);
   const basics = {
@@ -213,6 +218,7 @@ function createLeaderParts(parts: LeaderNeeds): LeaderParts {
     batcher,
     timeline: (isReached) => disk.rows.searchTimeline(isReached),
     planner,
+    // Each series does long work through the log, one step at a time (`step_series.ts`).
     series: [new IndexSteps(options), trimSteps(options), timerSteps(options)],
   });
   return { batcher, duties, planner };

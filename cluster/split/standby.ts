@@ -66,7 +66,10 @@ export class Standby {
   /** The parent's store when the copy began. A snapshot replaces that object. */
   readonly #source: Store;
   readonly #loader = new StoreLoader();
-  /** Null until the worker has made the copy, and after the standby has ended. */
+  /**
+   * The copied file, as a _draft_: a file that a restart deletes, until it is adopted as the file
+   * of a replica. Null until the worker has made the copy, and after the standby has ended.
+   */
   #copy: Draft | null = null;
   /** The store of the copy; null until it is loaded. */
   #store: Store | null = null;
@@ -125,7 +128,10 @@ export class Standby {
       (this.#store !== null && disk.firstIndex > this.#index + 1);
   }
 
-  /** True if the last entry that the standby has applied is the split entry. */
+  /**
+   * True if the last entry that the standby has applied is the split entry. That entry sets the
+   * store's `handover`, which names the child, its first members and the index of the split.
+   */
   get isAtSplit(): boolean {
     const handover = this.#store?.ownership.shard?.handover;
     return handover?.group === this.#options.child &&
@@ -177,7 +183,8 @@ export class Standby {
       rows.save("configuration", { index, configuration });
       rows.save("hard", { term, vote: null, commit: index });
       // As after a snapshot, the child's log begins after this entry, and the journal has nothing
-      // of that log yet. If the parent's data is known to be wrong, so is the child's.
+      // of that log yet: a restart ignores the child's records in the frames up to `voidFrame`. If
+      // the parent's data is known to be wrong (`wasOutvoted`), so is the child's.
       const { frame } = journal;
       const { wasOutvoted } = parent.disk;
       rows.save("start", { index, term, frame, voidFrame: frame, wasOutvoted });
@@ -264,6 +271,7 @@ export class Standby {
     rows.endEntry(store.state);
     this.#index = entry.index;
     this.#uncommittedBytes += entryBytes(entry);
+    // After a large entry, the large entries of other replicas wait for this commit.
     if (largeEntries.has(rows.commits) || rows.commits.isOverdue) {
       this.#commit();
     }
