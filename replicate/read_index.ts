@@ -133,7 +133,10 @@ export class ReadRounds {
     return taken;
   }
 
-  /** True if a member was in the majority that the last call of {@linkcode takeConfirmed} found. */
+  /**
+   * True if a member was in the majority that the last call of {@linkcode takeConfirmed} found. The
+   * leader sends the next rounds only to these members, apart from its regular heartbeats.
+   */
   hasConfirmed(member: MemberId): boolean {
     return (this.#replied.get(member) ?? 0) >= this.#confirmed;
   }
@@ -200,8 +203,9 @@ export class ForwardedReads {
   }
 
   /**
-   * Call when the leader's messages are late. Otherwise, each read would be given up and repeated
-   * before its reply arrives, and no read would ever succeed.
+   * Restarts the wait of each read, up to a limit (`silence.ts`). Call when the leader's messages
+   * are late. Otherwise, each read would be given up and repeated before its reply arrives, and no
+   * read would ever succeed.
    */
   excuse(electionTicksMin: number): void {
     for (const age of this.#ages.values()) age.excuse(electionTicksMin);

@@ -34,6 +34,8 @@ export class SeenKeys implements Disposable {
   readonly #insert: StatementSync;
 
   constructor() {
+    // The database in memory stays empty: a TEMP table is in the temporary file. The transaction
+    // saves a commit for each insert, and never ends, because nothing has to last.
     this.#database.exec(`
       PRAGMA temp_store = FILE;
       CREATE TEMP TABLE keys (key BLOB, line INTEGER, ordinal INTEGER, bytes INTEGER);
@@ -43,6 +45,7 @@ export class SeenKeys implements Disposable {
     );
   }
 
+  /** `ordinal` numbers the records of a file whose lines may have several. Otherwise, it is 0. */
   add({ key, value, line, ordinal = 0 }: ImportedRecord): void {
     this.#insert.run(key, line, ordinal, value.length);
   }

@@ -37,6 +37,8 @@ const RENEWAL_ELECTIONS = 4;
 export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
   async LeaseGrant({ ID, TTL }, { service, admin, config }, options) {
     if (TTL * SECOND_MS > LIMITS.leaseTtlMsMax) {
+      // The request won't reach `service.write`, which checks permissions. So check here that the
+      // caller may use the database.
       await service.admit({ type: "inspect" }, {
         ...options,
         allowStale: true,
@@ -62,7 +64,10 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
     throw new DkvError("LEASE_NOT_FOUND", `Lease ${ID} does not exist`);
   },
 
-  /** As in etcd, the response for a lease that does not exist has a TTL of 0. */
+  /**
+   * As in etcd, the response for a lease that does not exist has a TTL of 0. `takeDetour` may hand
+   * the rest of the stream to another node (`../server/renewals.ts`).
+   */
   LeaseKeepAlive(call, { context, caller, takeDetour }) {
     const { service, header, toStatus, config: { settings } } = context;
     const timeoutMs = RENEWAL_ELECTIONS * settings.electionTicksMin *

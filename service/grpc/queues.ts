@@ -51,8 +51,8 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
         const queues: api.QueueStatus[] = [];
         let bytes = 0;
         for (let { start } = request;;) {
-          // The status of a declaration adds up the queues of its tenants, which takes several
-          // steps.
+          // The status of a declaration adds up the queues of its tenants, here called its "group".
+          // `advanceGroups` makes one step of that sum, and returns true after the last step.
           while (!views.queues.advanceGroups()) yield;
           // Each step searches anew, because a snapshot may have replaced the store meanwhile.
           const [queue] = namesFor({ ...request, start }, views);
@@ -73,6 +73,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
         // The list leaves out the queues that the caller may not read. If none is left, an empty
         // list would claim that there are no queues, so report a missing permission instead.
         if (queues.length === 0 && request.start === "") {
+          // The path of a queue is `PREFIXqueue:NAME/`, and the request may name a whole path.
           const all = queuePartsOf(prefix) ? prefix : `${prefix}queue:`;
           views.check(readQueue(all));
         }
@@ -140,7 +141,10 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
   },
 };
 
-/** The queues that a list selects, whether or not the caller may read them. */
+/**
+ * The queues that a list selects, whether or not the caller may read them. `ungroupedNames` leaves
+ * out the queues of tenants that a declaration covers.
+ */
 function namesFor(request: api.ListQueuesRequest, views: Views): Iterable<Key> {
   const { deadLettersOf, skipDeclared } = request;
   if (deadLettersOf !== undefined) {
@@ -151,6 +155,7 @@ function namesFor(request: api.ListQueuesRequest, views: Views): Iterable<Key> {
     : views.queues.names(request);
 }
 
+/** Tells whether the caller may read declarations, and so may know who listens to them. */
 function viewerOf(views: Views): Viewer {
   return { seesDeclaration: views.isAllowed(readQueue(EVERY_TENANT)) };
 }
