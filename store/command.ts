@@ -39,7 +39,11 @@ export interface LogPosition {
   readonly timeMs: number;
 }
 
-/** The fields that a leader adds to each log entry besides its commands and its log time. */
+/**
+ * The fields that a leader adds to each log entry besides its commands and its log time. They tell
+ * all replicas alike what the leader knows, such as that the disks are full, and which rules apply
+ * to the entry. `CommandBatch` in `proto/entry.proto` explains each field.
+ */
 export type BatchStamp = Pick<
   CommandBatch,
   | "clusterVersion"

@@ -20,6 +20,10 @@
  * The entries of a dropped index can't be derived. So a rescue during their delete can't promise
  * the same revisions for the last writes, and says so.
  *
+ * Here, an _entry_ is a key by which an index finds a record, and a _position_ is the number of a
+ * row. A _flaw_ marks old records that an index for all tenants would have refused, such as
+ * duplicates.
+ *
  * @module
  */
 
@@ -137,6 +141,7 @@ export class Derivation {
         stepBudget.meter,
       );
       for (const [number, index] of indexes.entries()) {
+        // A record's `kind` is a text with its version and its gaps (`doubts.ts`).
         const tuples = all[number]!, kind = kinds[number];
         const doubt = this.#definitions.doubtOf(index, record, kind);
         if (doubt !== null) entries.push(doubt);

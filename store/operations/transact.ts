@@ -3,6 +3,14 @@
  * `else`. A transaction can be an operation of another transaction. As in etcd, its comparisons
  * then see the state before the outermost transaction.
  *
+ * The store can't roll changes back, so a transaction has two phases
+ * (`../transactions/execution.ts`). `apply` evaluates the comparisons and checks each operation of
+ * the chosen branch, but changes nothing. It returns an error, or the function that makes all
+ * changes. `query` runs a transaction without writes, which needs no log entry.
+ *
+ * Both meters here say when to pause. `budget.meter` also counts towards the limit on the work of a
+ * command, while `stepBudget.meter` limits nothing.
+ *
  * @module
  */
 
@@ -102,7 +110,11 @@ export function defineTransact(
   };
 }
 
-/** Evaluates the comparisons of a transaction that the store is applying.  */
+/**
+ * Evaluates the comparisons of a transaction that the store is applying. A comparison is about one
+ * key, about a range up to `end`, or about an earlier query of an index (`queried`). The last kind
+ * holds if the query would still have the same result.
+ */
 function* areAllTrue(
   { compares }: TransactRequest,
   execution: Execution,
@@ -126,7 +138,9 @@ function* areAllTrue(
     } else holds = isTrue(compare, mvcc.find(compare.key), execution);
     if (!holds) return false;
   }
-  // Unchanged entries prove nothing about a new record that a read would index differently.
+  // Unchanged index entries prove nothing about a new doubtful record, which a read may index
+  // differently from the store. So the transaction fails unless `check`, which says what the client
+  // has examined itself, covers all doubtful records of the index.
   for (const { queried } of compares) {
     if (queried?.check === undefined) continue;
     if (meter(KINDS_PASSED_MAX * WORK.lookup)) yield;
@@ -151,6 +165,7 @@ function* makeAll(
     if (execution.keys.stepBudget.meter(WORK.lookup)) yield;
     const work = change();
     made.push(isSteps(work) ? yield* work : work);
+    // Upkeep brings the index entries of the changed records up to date.
     if (execution.keys.hasUpkeep) yield* execution.keys.finishUpkeep();
   }
   const { revision } = execution.mvcc;

@@ -22,9 +22,10 @@ import type { StoredQueueSettings } from "./settings.ts";
 import { TOPIC, type Topics } from "./topics.ts";
 
 /**
- * The search for a message passes at most this many tenants that have only suspects
- * (`hand_out.ts`). Beyond them, a capacity counts as exhausted, which at worst draws a free handler
- * to this shard in vain.
+ * The search for a message passes at most this many tenants that have only "suspects": messages
+ * that may crash their listeners, and that not every listener may take (`hand_out.ts`). Beyond
+ * these tenants, a capacity counts as exhausted, which at worst draws a free handler to this shard
+ * in vain.
  */
 const SUSPECT_TENANTS_MAX = 100;
 
@@ -67,6 +68,7 @@ export class Capacities {
       isExhausted,
     }];
     listeners.setCapacity(holder, capacity);
+    // The stream reports which capacity is exhausted, so it must report the new capacity, too.
     if (isExhausted) this.#wakeStream(declaration, holder);
     return true;
   }
@@ -91,6 +93,7 @@ export class Capacities {
     for (const old of state.capacities) {
       if (this.#parts.stepBudget.meter(WORK.visit)) yield;
       const listener = listeners.find(old.holder);
+      // A listener with `prefetch` gives each shard its whole concurrency, and moves no credits.
       const isExhausted = !isPaused && listener?.prefetch === 0 &&
         this.#hasMessageFor(declaration, listener);
       if (isExhausted !== old.isExhausted) {
@@ -105,6 +108,7 @@ export class Capacities {
     { queue: path, listeners }: QueueIndex,
     listener: ListenerLoad,
   ): boolean {
+    // A listener gets no further message while it runs a suspect in isolation.
     if (listener.isIsolating) return false;
     const { index } = this.#parts;
     const { lines } = index;

@@ -5,6 +5,11 @@
  *
  * A listener is a key that is attached to a lease. It is "lost" when that lease ends.
  *
+ * A "head" is the part of a message that stays in memory. Its "holder" is the listener that has the
+ * message, and is "shared" if it listens to the declaration for all tenants. A "suspect" is a
+ * message whose listeners were lost so often that it may be what crashes them. A suspect is
+ * "isolated" (`isAlone`) if its listener gets no further message while the suspect runs.
+ *
  * @see docs/decisions.md#the-store-hands-out-the-messages-of-queues
  * @module
  */
@@ -271,6 +276,8 @@ export class Listeners {
     const head = heldMessage(queue, request);
     if (queue === undefined || head === undefined) return false;
     const { errors, goesOn, result } = request;
+    // `goesOn` says that the job has succeeded, but that its handler still runs. The message then
+    // counts as running, with `hasSucceeded`, and any later finish completes it.
     if (head.hasSucceeded) this.#messages.complete(queue, head, request);
     else if (goesOn) this.#messages.succeed(queue, head, result);
     else if (errors.length > 0) this.#messages.fail(queue, head, request);
@@ -285,6 +292,7 @@ export class Listeners {
     const head = heldMessage(queue, request);
     if (queue === undefined || head === undefined) return false;
     if (head.hasSucceeded) return false;
+    // A report proves that the isolated suspect has started, which `culpritAmong` needs to know.
     if (head.isAlone && head.hasSharedHolder) this.#messages.start(head);
     const { progress } = request;
     if (progress !== undefined) this.#messages.report(queue, head, progress);

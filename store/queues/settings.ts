@@ -87,6 +87,7 @@ export function readOwnSettings(
   return readStored(mvcc, key, readQueueSettings) ?? NO_SETTINGS;
 }
 
+/** Reads and changes settings, and caches them in each `QueueIndex`, a queue's state in memory. */
 export class StoredQueueSettings {
   readonly #index: SettingsNeeds["index"];
   readonly #writer: SettingsNeeds["writer"];
@@ -124,6 +125,7 @@ export class StoredQueueSettings {
     else this.#writer.delete(key);
     queue.cachedSettings = decodeRow(readQueueSettings, data);
     if (old.rateLimit !== null && this.of(queue).rateLimit === null) {
+      // The window has the times of the recent deliveries, which only a rate limit needs.
       clearWindow(queue.state);
       this.#index.saveState(queue);
     }

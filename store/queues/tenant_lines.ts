@@ -5,6 +5,9 @@
  *
  * The place of a queue is a part of its `QueueState`, so a replica that restarts has the same line.
  *
+ * The wait is measured by the queue's "turn": the store's sequence when the queue began to wait or
+ * was last served. A queue with the turn 0 isn't in line.
+ *
  * @module
  */
 
@@ -28,8 +31,9 @@ const RETURNED_TURN_OFFSET = 2 ** 52;
 
 /**
  * Gives a tenant the turn back that it has used for a message that never started. Such turns are
- * negative, so they come first, in the order of their deliveries. Otherwise, the same tenant could
- * be too late for its rate limit in every round.
+ * negative, so they come first, in the order of their deliveries. With a rate limit, a listener
+ * gives back each message that it can't start promptly. If the tenant then stayed at the end of the
+ * line, its message could be too late again in every round.
  */
 export function returnTurn({ state }: QueueIndex, { delivery }: Head): void {
   state.lineTurn = Math.min(state.lineTurn, delivery - RETURNED_TURN_OFFSET);

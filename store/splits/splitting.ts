@@ -3,6 +3,9 @@
  * of the whole store (`childState` in `store/ownership.ts`), and both shards then delete what they
  * don't own (`trimming.ts`).
  *
+ * A shard's range is a range of hash positions, and `child` is the number of the new shard.
+ * `ShardState` in `store/rows.ts` has the state that a split changes.
+ *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
  */
@@ -37,10 +40,13 @@ export class Splitting {
    */
   request(split: Split): boolean {
     const { shard } = this.#store.ownership;
+    // A client must know at least `shardsMin` shards, or it has missed a split of this shard. So
+    // each child of an earlier split has a lower number.
     if (shard === null || split.child < shard.shardsMin) return false;
     if (split.cut <= shard.range.start || split.cut >= shard.range.end) {
       return false;
     }
+    // A log entry makes at most one split. The catalogue runs one split of a database at a time.
     this.#requested ??= split;
     return true;
   }
@@ -58,7 +64,9 @@ export class Splitting {
     const { revision } = state;
     const old = ownership.shard!;
     const { range, trimmedRevision } = old;
-    // Not `physicalRevision`, which differs between replicas.
+    // True if the trimming after an earlier split is still running, or if the history still has
+    // revisions from before its end, `trimmedRevision`. This doesn't use `physicalRevision`, which
+    // differs between replicas.
     const hasForeignRows = old.trimCursor !== null ||
       state.compactRevision < trimmedRevision;
     const split = { child, group, cut, end: range.end, index, revision };
@@ -66,9 +74,13 @@ export class Splitting {
       range: { base: range.base, start: range.start, end: cut },
       shardsMin: child + 1,
       splits: [...old.splits, split],
+      // Tells the replicas to create the new shard's group, whose first members are `founders`.
       handover: { child, group, founders, index },
+      // Trimming starts from the beginning.
       trimCursor: "",
       trimmedRevision,
+      // The revisions that trimming has taken don't count towards the length of the history. Their
+      // number starts again at 0 once the history has none of them.
       trimRevisions: hasForeignRows ? old.trimRevisions ?? 0 : 0,
     };
     digest.tag("split");
