@@ -51,6 +51,7 @@ export async function withCause(
   // Ignore a failed poll: without a leader, even the login may fail.
   const rows = await pollMembers(cli).catch((): NodeRow[] => []);
   const summary = summaryOf(rows);
+  // The first rows are the nodes that the command was given. The poll has discovered the rest.
   const unready = rows.slice(0, targetOf(cli).addresses.length)
     .find(({ status }) => status?.notReady)?.status;
   const isKnown = summary?.acceptsWrites === false &&
@@ -82,6 +83,7 @@ export function majorityText(rows: readonly NodeRow[]): string | null {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const [newest] = statuses.toSorted((a, b) => b.lastIndex - a.lastIndex);
   if (newest === undefined || isLimited(newest)) return null;
+  // These nodes have no status, but exist: they have refused, or their ports accept connections.
   if (rows.some((row) => row.hasResponded || row.isStalled)) return null;
   if (statuses.some(({ leader }) => leader !== "")) return null;
   const voters = newest.members.filter(({ suffrage }) => suffrage === "voter");
@@ -131,6 +133,7 @@ export class Monitor implements AsyncDisposable {
 
   /** The databases; null if `default` is the only database, or has no leader. */
   async databases(rows: readonly NodeRow[]): Promise<DatabaseList | null> {
+    // `weakestShard` names the group that can lose the fewest nodes; empty with only `default`.
     if (!rows.some(({ status }) => status?.weakestShard)) return null;
     return await this.#client?.databases.list() ?? null;
   }
@@ -186,7 +189,7 @@ export class Monitor implements AsyncDisposable {
     const options = {
       ...identity,
       timeoutMs: this.#timeoutMs,
-      [HAS_READ_VARIABLES]: true,
+      [HAS_READ_VARIABLES]: true, // The command line reads DKV_USER and the like itself.
     };
     return await connect(this.#addresses, options).catch((error) => {
       if (hasClass(error, "denied")) throw error;

@@ -63,6 +63,7 @@ export const NODE_WARNINGS: readonly Warning<readonly NodeRow[]>[] = [
   {
     alerts: [["DkvClustersDiffer", "dkv_cluster_info"]],
     lines(rows) {
+      // The node of a row with `isForeign` is in another cluster, and that row has no status.
       const ownId = rows.some((row) => row.isForeign) &&
         statusesOf(rows).find((status) => status.clusterId)?.clusterId;
       return ownId ? [`The other nodes are in cluster ${ownId}`] : [];
@@ -235,6 +236,7 @@ function ofEachDatabase(textsOf: (database: DatabaseInfo) => string[]) {
     );
 }
 
+/** A line for each copy of a database or shard that has failed on its way to another node. */
 function copyErrorsOf({ nodeId: from, copies }: NodeStatus): string[] {
   return copies.flatMap(({ database, nodeId, lastError }) =>
     lastError
@@ -304,7 +306,10 @@ function indexWarningsOf(
   ];
 }
 
-/** A line that names the databases with a shard without a known leader, if there are any. */
+/**
+ * A line that names the databases with a shard without a known leader, if there are any. A shard
+ * without a majority doesn't count, because `troubleOf` reports that shard.
+ */
 function leaderlessOf({ databases }: DatabaseList): string[] {
   const names = databases.filter(({ shards }) =>
     shards.some(({ leader, lacksMajority }) => leader === "" && !lacksMajority)

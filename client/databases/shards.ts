@@ -109,7 +109,7 @@ export class Shards {
   readonly #named = new Map<string, Shard>();
   /** The layout by which new operations are routed. It follows `layout` (`rerouting.ts`). */
   #routed: ShardLayout;
-  /** The shards of `#routed` that were used, by their numbers. */
+  /** The shards of `#routed` that were used, by their numbers. `filter` skips the array's holes. */
   #shards: (Shard | undefined)[] = [];
   readonly #rerouting: Rerouting<Shard>;
   #restored: Shards | undefined;
@@ -239,6 +239,7 @@ export class Shards {
     await this.#followSplit(shard, this.#deadline(limits));
     const hash = this.hashOf(target);
     if (hash === null) return this.#successorsOf(shard);
+    // A lazy client has assumed a wrong number of shards, so the shard has no real halves.
     if (shard.name.base !== this.layout.base) return [this.#newestAt(hash)];
     return this.#successorsOf(shard).filter((half) => this.has(half, hash));
   }
@@ -306,7 +307,7 @@ export class Shards {
     }
     await this.#followSplit(shard, deadline);
     const heirs = hash === null ? this.#heirsOf(shard) : [this.#newestAt(hash)];
-    // The call has begun, so a client that is closing must still send it.
+    // `hasTurn` marks a step of a call that has begun, which even a closing client still sends.
     const rest = { ...options, ...deadline.left(), hasTurn: true };
     const calls = heirs.map((heir) =>
       this.#follow(heir, { hash, options: rest }, call)

@@ -6,6 +6,9 @@
  *
  * Errors are never shared, because each run has its own timeout and signal.
  *
+ * To _pin_ here only means to let the store choose the revision of a snapshot, which it returns as
+ * `storeRevision`.
+ *
  * @module
  */
 
@@ -102,6 +105,8 @@ export class SharedShardKey {
   /** The snapshot of a state that a request has just chosen. */
   open(pinned: SnapshotResult): SharedSnapshot {
     const before = this.#newest?.pinned;
+    // Keys can expire without a new revision. Reads leave out the keys that have expired by
+    // `hiddenUntilMs`, so two states with different times can have different answers.
     const isSame = before?.storeRevision === pinned.storeRevision &&
       before.hiddenUntilMs === pinned.hiddenUntilMs;
     return isSame ? this.#newest! : this.#newest = new SharedSnapshot(pinned);

@@ -182,7 +182,10 @@ export class QueueMessage {
   readonly ranMs: number | null;
   /** Only if the message comes from the queues of all tenants: its tenant. */
   declare readonly tenant?: string;
-  /** The bytes of the result, also after `Queue.result` has parsed `result` with a schema. */
+  /**
+   * The bytes of the result, for `text` and `json`. If the queue has a schema for results,
+   * `Queue.result` overwrites the public `result` with the parsed value.
+   */
   readonly #result: Uint8Array | null;
 
   /** @internal */
@@ -302,7 +305,7 @@ export function enqueueRequest(
     priority: toPriority(message.priority),
     orderingKey: message.orderingKey ?? "",
     backoff: backoffOf(message.backoffMs),
-    keysIfUndelivered: [],
+    keysIfUndelivered: [], // Only the queue of Deno KV has such keys.
     timeoutMs: toDurationMs("timeLimitMs", message.timeLimitMs),
     rerun: message.rerun || undefined,
   };

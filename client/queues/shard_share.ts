@@ -4,6 +4,10 @@
  * its shard its _capacity_: how many jobs the shard may hand out to the listener. It sends one such
  * request at a time, and notes whether the shard has a backlog, and whether the shard answers.
  *
+ * A job _waits for the store_ if a call of its handler gets no answer, or if its handler has failed
+ * through no fault of its own and will run again (`job_state.ts`). Such a job uses no credit, so
+ * that it doesn't keep other jobs from running.
+ *
  * @module
  */
 
@@ -30,11 +34,17 @@ export const SILENCE_TICKS = 5;
 let lastVersion = 0;
 
 export class ShardShare implements Share {
+  /** The shard hands out jobs while fewer than this many credits are used. */
   credits = 0;
+  /** The credits that the shard's jobs take. `shared_pool.ts` sets this field, and `turn`. */
   used = 0;
+  /** Up to how many credits the shard may collect from idle shards; 0 unless it has a backlog. */
   wanted = 0;
+  /** True if a job has arrived since the credits were last divided. */
   hasNewJob = false;
+  /** Among equal shards with a backlog, the lowest turn gets the next credit. */
   turn = 0;
+  /** Like `turn`, for shards without a backlog. Random, so that idle listeners cover all shards. */
   readonly rank = Math.random();
   /** The capacity that the shard should have. */
   capacity: api.Capacity = {
@@ -115,7 +125,8 @@ export class ShardShare implements Share {
       // Another listener was quicker. If all idle listeners stayed, they would all chase each job.
       this.credits = Math.min(this.credits, this.used);
     }
-    // The size of the backlog is unknown, so the credits double with each round trip.
+    // The size of the backlog is unknown, so the credits double with each round trip. `exhausted`
+    // is the capacity that the shard has now, with the extra credits that `publish` has added.
     const { waitingForStore } = this.#session.counts;
     this.wanted = exhausted
       ? Math.max(1, 2 * (exhausted.credits - waitingForStore))
