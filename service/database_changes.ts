@@ -43,6 +43,7 @@ const REPLICAS = 3;
 /** What {@linkcode DatabaseChanges} needs from the admin service, which explains each member. */
 interface ChangingAdmin {
   readonly catalogue: CatalogueReader;
+  /** Waits like a read of `default`, and then throws unless the caller has the permission. */
   admit(access: Footprint, options: WaitingReader): Promise<void>;
   write(request: Request, options: CallOptions): Promise<void>;
 }
@@ -150,6 +151,7 @@ export class DatabaseChanges {
   /** @throws {DkvError} NO_LEADER if the shard to split has no majority */
   #split({ name, cut }: SplitShard): CatalogueChange {
     const database = this.#admin.catalogue.database(name);
+    // The catalogue accepts a cut that exists already as done, so a repeat needs no majority.
     const isNew = database?.isSharded && !hasCut(database, cut);
     const parent = isNew &&
       this.#admin.catalogue.group(groupToCut(database, cut) ?? "");
@@ -199,6 +201,7 @@ export class DatabaseChanges {
    * its timeout. If another restore is unfinished, replacing that restore may free the space.
    */
   #checkRoomForRestore(): void {
+    // An unfinished restore hides its databases.
     if (this.#group.store.restore.hiddenDatabases.length > 0) return;
     if (!this.#options.hasDiskHeadroom()) {
       throw refusalError("noDiskHeadroom");

@@ -13,6 +13,9 @@
  * An _invited_ node has been added by an administrator, but hasn't joined yet. Addresses are part
  * of the replicated configuration, so they survive restarts and snapshots.
  *
+ * The configuration calls a member's address its _place_. A stored address is _stale_, and isn't
+ * used, if it was stored before a node's data directory was moved or copied.
+ *
  * @module
  */
 
@@ -166,6 +169,7 @@ export class Membership {
   ): Promise<void> {
     if ("address" in wanted) {
       this.#checkAddress(nodeId, wanted);
+      // An address that an operator gives is no longer stale.
       this.#options.addresses.confirm({ nodeId, address: wanted.address });
     }
     const end = performance.now() + timeoutMs;

@@ -146,6 +146,7 @@ export class ReplicaReader {
     // The rows after this revision must stay.
     const afterRevision = since?.revision ?? ALL_ROWS;
     let release: Cancel = () => {};
+    // Each step renews the pin, so that only a backup that has stalled loses its rows.
     const step = () => {
       if (hosted.isHalted) throw replicaGone();
       view.check(name.name);
@@ -156,8 +157,10 @@ export class ReplicaReader {
     try {
       let next = step();
       while (!next.done) {
+        // A section yields null while it waits for a paused command to end.
         if (next.value === null) await delay(POLL_MS);
         else yield next.value;
+        // A job of a single step, so that the client's pace and the current priority apply.
         next = await this.#options.scheduler.complete(
           { next: () => ({ done: true, value: step() }) },
           { priority: this.#priorityOf(request) },
@@ -167,6 +170,7 @@ export class ReplicaReader {
       return next.value;
     } catch (error) {
       if (!hasCode(error, "DATA_CORRUPT")) throw error;
+      // This replica's file is damaged. After UNREACHABLE, another replica may serve the backup.
       hosted.fail(error);
       throw new DkvError("UNREACHABLE", error.message);
     } finally {

@@ -2,6 +2,8 @@
  * Converts the requests of etcd's API to the operations of the store, and validates them. The order
  * of the checks is etcd's, so that a request with several mistakes gets the same error.
  *
+ * The decoder returns a known value of an enum as its name, and an unknown value as a number.
+ *
  * @module
  */
 
@@ -92,7 +94,7 @@ export function toPutOperation(request: etcd.PutRequest) {
     type: "modify",
     key,
     function: ignoreValue ? "touch" : "set",
-    encoding: "decimal",
+    encoding: "decimal", // Only the arithmetic functions use the encoding.
     operand: value,
     lease: ignoreLease ? undefined : lease,
     returnPrevious,
@@ -129,6 +131,7 @@ function toOperation(
   { request }: etcd.RequestOp,
   operationsMax: number,
 ): Operation {
+  // etcd answers an empty operation with this error.
   if (request === null) throw new EtcdError("KEY_NOT_FOUND");
   switch (request.type) {
     case "requestRange":

@@ -65,6 +65,7 @@ export class GrpcWebWriter implements FormatWriter {
       this.#pace = beginsWithHeartbeat(data) ? "streamed" : "unary";
     }
     this.#body.collect(data);
+    // `UNBUFFERED` is a header that keeps a proxy such as nginx from holding the piece back.
     if (this.#pace === "streamed") this.#send(this.#take(), UNBUFFERED);
     else if (this.#body.collectedBytes > COLLECTED_BYTES_MAX) {
       this.#send(this.#take(), []);
@@ -75,6 +76,7 @@ export class GrpcWebWriter implements FormatWriter {
     const body = this.#body;
     const isStreamed = this.#pace === "streamed";
     if (statusIn(trailers).code !== 0) {
+      // A large unary response has begun, so the error can no longer replace its message.
       if (body.hasBegun && !isStreamed) return "cutOff";
       body.discard();
     }

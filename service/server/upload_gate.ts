@@ -6,6 +6,10 @@
  * With HTTP/2, each stream begins paused with a small window, and the gate resumes the stream. With
  * HTTP/1.1, which has no flow control, the gate pauses the whole socket.
  *
+ * Waiting for a window costs a round trip. So after a large request, a connection may become
+ * _wide_: its next streams begin with a large window. A _proxied_ request is a request that the
+ * node passes on to another node. Such requests reserve their memory in a budget of their own.
+ *
  * @module
  */
 
