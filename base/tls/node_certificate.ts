@@ -40,6 +40,10 @@ export interface TlsFiles {
 
 /** The files as they are on the disk. */
 interface Contents extends Record<keyof TlsFiles, PemFile> {
+  /**
+   * The common names of the client certificates that count as the user root. An optional file
+   * `root-names` beside the trusted CAs lists them, one per line.
+   */
   readonly rootNames: readonly string[];
 }
 

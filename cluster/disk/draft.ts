@@ -115,6 +115,7 @@ export class DraftFile implements Draft {
     const { commits } = this.rows;
     do commits.commitBlocking(); // A draft has no syncs to block for.
      while (commits.full && reserve?.release());
+    // `isPostponed` says that the commit has failed for lack of space, and is still to be made.
     if (commits.isPostponed) throw this.#noSpace();
   }
 

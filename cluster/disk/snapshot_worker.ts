@@ -27,7 +27,7 @@ interface CopyRequest {
 
 interface VerifyRequest {
   readonly source: string;
-  /** With a flag, the worker pauses between its steps. */
+  /** With a flag, the worker pauses between its steps, and gives up once the flag is set. */
   readonly slowUntil: CancelFlag | undefined;
 }
 
@@ -88,6 +88,7 @@ async function copy(
     // the node commits between two steps.
     db.exec("BEGIN; SELECT count(*) FROM sqlite_schema");
     using file = Deno.openSync(target, { create: true, write: true });
+    // The copy is synced after each step. One large sync would hold up the writes of clients.
     await backup(db, target, {
       rate: LIMITS.copySyncBytes / PAGE_BYTES,
       progress: () => file.syncDataSync(),
@@ -96,6 +97,7 @@ async function copy(
   const rows = new SqliteRows({ path: target });
   try {
     const meta = metaOf(rows, bootstrap);
+    // Turns off the write-ahead log, so that the one file has the whole snapshot.
     rows.commits.toSingleFile();
     return meta;
   } finally {

@@ -50,6 +50,7 @@ export interface SyncsOptions {
     | "afterSync"
   >;
   readonly clock: Pick<GroupClock, "ticks">;
+  /** `flush` makes a leader's core send the messages that are due. */
   readonly thriftySends: Pick<ThriftySends, "flush">;
   readonly outputs: Pick<GroupOutputs, "wake">;
   /** Sends a message that has waited for the disk. */
@@ -81,7 +82,10 @@ export class Syncs {
       this.#syncs.length < WAITING_FOR_DISK_MAX;
   }
 
-  /** True if an fsync is in progress, and no tick has passed since the oldest fsync began. */
+  /**
+   * True if an fsync is in progress, and no tick has passed since the oldest fsync began.
+   * Meanwhile, `batcher.ts` lets proposals gather for one larger log entry.
+   */
   get isBrieflyBusy(): boolean {
     return this.#options.clock.ticks <= (this.#syncs[0]?.beganTick ?? -1);
   }

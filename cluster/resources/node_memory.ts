@@ -215,6 +215,8 @@ export class NodeMemory {
       replicaCount() * LIMITS.groupCacheBytes;
     const onlyLooksLarge = usedBytes < PROCESS_PARTS.used * bytesMax;
     const roomBytes = onlyLooksLarge ? Infinity : refusedBytes - rss;
+    // With `isTight`, the caches use only a part of their budget. They get the rest back once the
+    // whole budget fits below the limit, so that their growth alone can't exceed the limit again.
     if (roomBytes > keyIndexes.bytesMax && keyIndexes.isTight) {
       keyIndexes.isTight = false;
       keyIndexes.shrinkCache();

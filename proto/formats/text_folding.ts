@@ -51,6 +51,8 @@ export function foldingBy(rules: FoldingRules): (text: string) => string {
  * Accents still count, and stay with their letters, so the result for "Menü" has no "menu" in it.
  */
 export const foldText: (text: string) => string = /* @__PURE__ */ foldingBy({
+  // Only letters, digits and marks are normalized. For other characters, the result could depend on
+  // the runtime's version of Unicode.
   character: (character) =>
     foldCase(
       isWordCharacter(character) ? normalized(character, "NFD") : character,
