@@ -153,7 +153,10 @@ async function probe(kv: Client, signal: AbortSignal) {
     const key = `neighbour/${n % 1000}`;
     let hasFailed = false;
     const span = await spanOf(() =>
-      (n % 2 ? kv.get(key) : kv.put(key, "")).catch(() => hasFailed = true)
+      (n % 2 ? kv.get(key) : kv.put(key, "")).catch((error) => {
+        hasFailed = true;
+        console.error(`${new Date().toISOString()} ${error}`);
+      })
     );
     calls.push({ ...span, hasFailed });
   }, { perSecond: PROBES_PER_SECOND, signal });
