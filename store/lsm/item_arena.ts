@@ -9,6 +9,9 @@
  *   version   previous version, jump, the version itself (`version.ts`)
  * ```
  *
+ * The flag `EXISTED` says that the key existed before the item's versions, and `EXISTS` that it
+ * exists after them.
+ *
  * The versions of a key form a chain from the newest to the oldest. The jump of the n-th version
  * skips as many versions as the lowest set bit of n says (Fenwick, "A New Data Structure for
  * Cumulative Frequency Tables", 1994), so a search among n versions takes O(log² n) steps.

@@ -1,7 +1,11 @@
 /**
- * Makes the pages of one _segment_ of a run (`run.ts`) for a merge (`merge.ts`): about 64 leaves,
- * the branch above them, and two Bloom filters. The leaves have the _items_: the keys with their
- * versions. The branch has a _fence_ for each leaf, which is a lower bound of the leaf's keys.
+ * Makes the pages of one _segment_ of a run, for a merge (`merge.ts`). A _run_ is a B-tree on disk
+ * with the changes of one period (`run.ts`). A segment has about 64 leaves, the branch above them,
+ * and two Bloom filters: one for lookups of keys, and one for reads of ranges by their prefix.
+ *
+ * The leaves have the _items_: the keys with their versions. A long list of versions continues in
+ * _overflow pages_. For each leaf, the branch has a _fence_, which is a lower bound of the leaf's
+ * keys, and a _summary_, so that counts and iterators needn't read the leaf (`layer.ts`).
  *
  * @module
  */
@@ -72,6 +76,8 @@ export class SegmentWriter {
     for (const { count } of item.overflows) this.#versions += count;
     const summary = this.#summary;
     summary.revision = Math.max(summary.revision, newest.modRevision);
+    // `existed` says whether the key existed before the item's versions. An item that has created
+    // and deleted its key has no effect on the present, and so isn't "effective".
     summary.effectiveItems += Number(isPut(newest) || item.existed);
     summary.addedKeys += Number(isPut(newest)) - Number(item.existed);
     this.#addToFilters(key);

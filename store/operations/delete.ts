@@ -1,6 +1,10 @@
 /**
  * `delete` deletes a key, or all keys of a range, in one revision. So a range must fit into the
- * budget of a transaction.
+ * budget of a transaction. `delete_in_batches.ts` handles the requests with `batch`, which delete a
+ * range in parts.
+ *
+ * A delete has two phases (`definition.ts`). The first phase, `apply`, changes nothing and may
+ * fail. It returns the second phase, which makes the change and must not fail.
  *
  * @module
  */
@@ -38,6 +42,8 @@ export const DELETE: OperationDefinition<DeleteRequest> = {
   apply(request, execution) {
     const range = targetOf(request);
     const { returnPrevious } = request;
+    // The later operations of the transaction are checked before this delete has happened. They
+    // must know of it, for example because it frees values in unique indexes.
     execution.announceDelete(range);
     if (returnPrevious && execution.mayReturnForeign(range)) {
       return prepareAmongForeign(request, execution);
@@ -65,6 +71,7 @@ function changeOf(
 ): PreparedChange {
   const { keys, mvcc, revision } = execution;
   const range = targetOf(request);
+  // With `deferred`, the result has a query instead of the entries, which the client's node runs.
   const resultOf = (
     { entries: previous, deferred }: Selected,
     deleted: number,

@@ -1,9 +1,13 @@
 /**
- * Decides which ready messages go to which listeners at the end of a log entry. Messages go in the
- * order of their priorities, and then of their turns (`head.ts`), each to the listener that holds
- * the fewest. Free handlers are served before any listener "prefetches": takes messages that must
- * wait there for a handler. A paused queue hands out nothing, and a queue with a rate limit no more
- * than that allows (`rate_window.ts`).
+ * Decides which ready messages go to which listeners at the end of a log entry. It looks only at
+ * each message's "head", the small part that stays in memory (`head.ts`). Messages go in the order
+ * of their priorities, and then of their "turns", which are numbers from the store's sequence. Each
+ * message goes to the listener that holds the fewest.
+ *
+ * A listener's "credits" say how many messages it gets for its handlers, usually one for each. Free
+ * handlers are served before any listener "prefetches": takes messages that must wait there for a
+ * handler. A paused queue hands out nothing, and a queue with a rate limit no more than that allows
+ * (`rate_window.ts`).
  *
  * A "suspect" is a message whose listeners were lost four times: their leases ended while they held
  * it. So it may be what crashes them. When its turn comes, it is "isolated", and runs alone on an
@@ -216,7 +220,8 @@ class Plan {
       const head = backlog.peek(listener);
       if (head === undefined) {
         if (listener.tenantCredits === Infinity) break;
-        // Other listeners may take the tenants that this listener has passed.
+        // This listener may hold only `tenantCredits` messages of one tenant. Other listeners may
+        // take the tenants that it has passed, so the plan goes on without this listener.
         listeners.setAside(listener);
         continue;
       }

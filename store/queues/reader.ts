@@ -2,6 +2,15 @@
  * Reads the queues of a store, for everything outside the store. Each method reads in one step, so
  * its result is consistent. Don't keep a reader between two steps: a snapshot replaces the store.
  *
+ * Listeners, schedules and settings are keys (`keys.ts`). Messages aren't: the _index of messages_
+ * has each message's _head_ in memory, with its state and its listener, and reads the rest from the
+ * disk (`message_index.ts`). A _rerun_ is a second message with the id of a running message, and
+ * waits for that message.
+ *
+ * A _group_ here is the tenants' queues that one declaration covers, whose counts `queue_groups.ts`
+ * adds up. A message has a _shared holder_ if its listener listens to the declaration, and not to
+ * the message's own queue.
+ *
  * While a long log entry is paused, `keys` hides its unfinished command, and the index of messages
  * doesn't. The index is consistent anyway, because no step ends in the middle of a message's
  * change. But a running message may then name a listener whose key is gone. A reader that must not
@@ -101,7 +110,10 @@ export class QueueReader {
         : valueBytesOf(baseOf(declaration) + KIND.settings));
   }
 
-  /** Marks the present moment, for the `all_through` of a later request. */
+  /**
+   * Marks the present moment. A later request passes this number as `all_through`, to change all
+   * messages up to that moment, and no newer messages.
+   */
   get sequence(): number {
     return this.#index.sequence;
   }
@@ -264,6 +276,7 @@ export class QueueReader {
       const name = key.slice(timers.start.length);
       bytes += keys.find(scheduleKey(queue, name))!.valueBytes;
       const { everyMs, cron, timeZone } = readSchedule(keys, base, name)!;
+      // A timer has no deadline while its occurrence waits for room in the quota or on the disks.
       const nextAtMs = lease === 0n
         ? readStored(keys, key, readScheduleTimer)!.overdueMs
         : deadlineOf(lease);
@@ -312,6 +325,7 @@ export class QueueReader {
   ): api.QueueMessage | null {
     const head = this.#index.heads.queue(queue)?.find(id);
     if (head === undefined) return null;
+    // Such a head only stays so that an enqueue with its id still counts as a duplicate.
     if (head.state === "completed" && head.keptUntilMs === 0) return null;
     return this.#read(head, viewer);
   }
@@ -365,6 +379,7 @@ export class QueueReader {
         [];
     const heads: Head[] = [];
     for (const head of held) {
+      // With `hasSucceeded`, the job is completed, and is only held while its code still runs.
       if (head.delivery > after && !head.hasSucceeded) heads.push(head);
     }
     heads.sort((a, b) => a.delivery - b.delivery);
@@ -383,6 +398,7 @@ export class QueueReader {
       if (head.hasSharedHolder) origins.push(this.#originOf(head, settings));
     }
     const hasMore = messages.length < heads.length;
+    // For a declaration, each message's origin has the rate limit of the message's tenant instead.
     const rateLimit = origins.length > 0 ? null : settings.rateLimit;
     return { messages, origins, hasMore, rateLimit };
   }

@@ -3,6 +3,10 @@
  * only a job's result. A "pool" has the results that share one limit: the results of one queue, or
  * of all tenants of a declaration. `kept_messages.ts` enforces the limit.
  *
+ * The setting `keep` makes a queue keep its completed messages whole. Without it, a message with a
+ * result stays as its "head", the part in memory, which then has `isResultOnly`, and as its "note",
+ * the row on disk with the result (`message_index.ts`).
+ *
  * @module
  */
 

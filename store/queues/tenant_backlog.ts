@@ -1,7 +1,15 @@
 /**
- * The ready messages of all tenants of a declaration, for one hand-out. The first tenant in line
- * (`tenant_lines.ts`) gives one message, and lines up again. So the work grows with the messages
- * that are handed out, and with the tenants whose suspects must wait, but not with all tenants.
+ * The ready messages of all tenants of a declaration, for one hand-out. `hand_out.ts` calls `peek`
+ * to see the next message for a listener, and `take` once it has assigned that message.
+ *
+ * The tenants' queues wait in a _line_ (`tenant_lines.ts`), sorted by two fields of their state:
+ * first by `lineRunning`, the number of their running messages, and then by `lineTurn`, which is
+ * usually the store's sequence when they began to wait. `file` moves a queue to the place that
+ * these fields name, and `unfile` takes the queue out of the line until its next `file`.
+ *
+ * The first tenant in line gives one message, and lines up again. So the work grows with the
+ * messages that are handed out, and with the tenants whose suspects must wait, but not with all
+ * tenants.
  *
  * A _suspect_ is a message that may be what crashes its listeners, and so waits to run alone
  * (`hand_out.ts`).
@@ -37,6 +45,7 @@ export interface TenantBacklogNeeds {
 }
 
 export class TenantBacklog implements Backlog {
+  /** The number of tenants in line when the hand-out began, which stands in for the messages. */
   readonly size: number;
   /**
    * The queues that were first in line. Their places have changed: save their states afterwards.
@@ -45,6 +54,7 @@ export class TenantBacklog implements Backlog {
   readonly #declaration: Key;
   readonly #index: TenantBacklogNeeds["index"];
   readonly #allowanceOf: TenantBacklogNeeds["allowanceOf"];
+  /** What the suspects wait for, once this hand-out skips them; null until then. */
   #suspectWait: SuspectWait | null = null;
   readonly #listeners: ListenerLoads;
   /** The planned messages of listeners with a limit for tenants, by listener and queue. */
@@ -105,11 +115,14 @@ export class TenantBacklog implements Backlog {
       if (
         head && (this.#suspectWait === null || !isSuspect(head, this.#index))
       ) return head;
+      // The tenant has no message for this hand-out. Its queue is in `visited`, so the caller
+      // decides afterwards whether the queue returns to the line.
       lines.unfile(queue);
     }
     return undefined;
   }
 
+  /** True if a listener has reached `tenantCredits`, its limit for the messages of one tenant. */
   #holdsEnough(listener: ListenerLoad, { queue }: QueueIndex): boolean {
     const { name, tenantCredits } = listener;
     if (tenantCredits === Infinity) return false;

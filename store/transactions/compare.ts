@@ -1,7 +1,11 @@
 /**
  * The comparisons of transactions. A key that does not exist has version 0, revisions 0 and lease
  * 0n, and every comparison with its value is false. An empty range compares like such a key, as in
- * etcd. `store/reads/index_query.ts` evaluates the comparison of an index's range.
+ * etcd.
+ *
+ * A comparison with `queried` is about the part of an index that a client's queries have returned.
+ * It holds if that part still has as many records, and none of them has changed since.
+ * `store/reads/index_query.ts` evaluates such a comparison.
  *
  * @module
  */
@@ -107,6 +111,7 @@ export function* isTrueForAll(
   }
   let result = isTrueFor(compare);
   for (const record of command.mvcc.existing(range)) {
+    // `stepBudget` says when to pause, and `budget` limits the work of the whole command.
     if (command.keys.stepBudget.meter(WORK.visit)) yield;
     command.budget.reserve(WORK.comparedKey);
     result = isTrue(compare, record, command);
