@@ -36,7 +36,8 @@ export class LeaseCalls {
     // The client chooses a random id. The store's own ids would start over if the database were
     // created again, and an old holder could then renew or revoke another program's lease.
     const { ttlMs, lease = randomLeaseId(), ...call } = options;
-    // The key binds the lease to its shard key, so that a split keeps the lease with its keys.
+    // `home` is a key with the shard key that all keys of this client share, if there is one. That
+    // key binds the lease to its shard key, so that a split keeps the lease with its keys.
     const { shards, home } = this.#requests;
     const key = shards.isSharded && home !== null ? toBytes(home) : undefined;
     const request = { lease, ttlMs: toInteger(ttlMs), key };
@@ -50,6 +51,7 @@ export class LeaseCalls {
   async open(
     options: RetryOptions & { ttlMs: number; lease?: bigint },
   ): Promise<Lease> {
+    // The client counts the TTL from the sending of the grant. The response may take any time.
     let sentMs = 0;
     const onStart = () => sentMs = performance.now();
     const { lease: id, ttlMs } = await this.grant({ ...options, onStart });
@@ -79,6 +81,11 @@ export class LeaseCalls {
     });
   }
 
+  /**
+   * Makes one extra attempt to renew a lease whose regular renewal has no answer yet
+   * (`spare_renewals.ts`). `turn` counts these attempts, so that each goes to the next address.
+   * Resolves with true if the attempt has renewed the lease.
+   */
   sendSpare(lease: bigint, turn: number): Promise<boolean> {
     return sendSpare(this.owner.endpoints, { lease, turn });
   }

@@ -234,6 +234,8 @@ export class Cache implements Disposable {
     joiners.callers.add(caller);
     try {
       const entry = await read.join(caller);
+      // A read that began after the caller is always new enough. `skippedMs` converts the caller's
+      // start to the clock of TTLs, which includes the time in which the machine was suspended.
       const isOutdated = entry === undefined ||
         (read.startMs <= caller.startMs &&
           (revisionOf(entry) < changedAt ||
@@ -282,6 +284,8 @@ export class Cache implements Disposable {
     { requests, startMs }: { requests: Requests; startMs: number },
   ): Promise<Entry | null> {
     const slot = this.#replaceSlot(name);
+    // Without `timeoutMs`, the read gets the client's timeout, which starts again while the store
+    // answers the calls ahead of the read (`../transport/timeout.ts`).
     const limits = {
       timeoutMs: starter.hasWholeTimeout
         ? undefined

@@ -1,5 +1,12 @@
 /**
- * A queue that is declared once for every tenant (`store/queues/declarations.ts`).
+ * A program's handle for a queue that is declared once for every tenant
+ * (`store/queues/declarations.ts`). Each tenant's queue stays an ordinary queue. The declaration
+ * has no messages itself: its settings are the defaults of the tenants' queues, and its listeners
+ * get the messages that no tenant's own listener takes. Any shard may have tenants, so each shard
+ * gets the declaration.
+ *
+ * A job whose listeners are lost again and again may be what crashes them, so the store lets such a
+ * job run alone on a listener (`store/queues/hand_out.ts`).
  *
  * @module
  */

@@ -6,6 +6,13 @@
  * over_ an operation that has had no effect, and the pipeline of the key's new shard _adopts_ it
  * (`../databases/rerouting.ts`).
  *
+ * An operation stays behind the earlier calls on its keys in one of two ways. It _follows_ the
+ * calls in `pending.follows`: its request names their sequence numbers, and the store applies them
+ * first. For the calls in `pending.earlier`, the client holds the operation back until they are
+ * settled. Only operations _in the log_, which have a sequence number, can follow or be followed.
+ * These are all writes, and some reads between two writes of their key. Other reads have the
+ * sequence number 0.
+ *
  * @module
  */
 
@@ -106,6 +113,7 @@ export class OperationLifecycle {
       options.signal?.throwIfAborted();
       const timeout = new Timeout(options, this.#client);
       const keys = namesOf(options.targets);
+      // A "patient" timeout is the client's default, which starts again while the line moves.
       const first = timeout.isPatient
         ? this.#firstParkedAhead(keys)
         : undefined;
@@ -167,6 +175,7 @@ export class OperationLifecycle {
     }
     const reason = this.#giveUp(pending, error);
     const { resolve } = this.#settle(pending);
+    // Unlike `reject`, this puts the waiting caller into the stack of the error (`caller.ts`).
     resolve(rejected(reason));
   }
 
@@ -189,9 +198,9 @@ export class OperationLifecycle {
   }
 
   /**
-   * Call before sending an operation that got OUT_OF_ORDER or has `namesUnsent` set, once it waits
-   * for no earlier call (`blockerOf` in `call_order.ts`). Removes the settled operations from the
-   * operations that its request names.
+   * Removes the settled operations from the operations that a request names. Call before sending an
+   * operation that got OUT_OF_ORDER, or that follows an operation which has ended without being
+   * sent (`namesUnsent`), once it waits for no earlier call (`blockerOf` in `call_order.ts`).
    *
    * A write that a node has refused, say for a full disk, never reaches the store. The store would
    * wait for that write until all older writes of the client are settled, whatever their keys. So
@@ -284,6 +293,7 @@ export class OperationLifecycle {
     const isWaiting = read.issuedAtSequence > 0 && read.sequence === 0 &&
       read.attempts === 0 && !read.settled &&
       read.earlier?.some(isInLog) === true;
+    // `endMs` is Infinity if the read was called in the present iteration of the event loop.
     const isNew = read.joined.endMs === Infinity &&
       lastSequence < read.issuedAtSequence + SEQUENCES_MAX / 2;
     return isWaiting && (isNew || lastSequence + 1 < doneBelow + SEQUENCES_MAX);
@@ -336,7 +346,11 @@ function mayTakeEffect(pending: PendingOperation): boolean {
   return pending.isWrite && (pending.maybeApplied || pending.isInFlight);
 }
 
-/** Defined only for the first batch of a range's delete, which is a barrier (`call_order.ts`). */
+/**
+ * The common prefix of a range's keys, if the operation is the first batch of that range's delete.
+ * Such a batch is a _barrier_: later writes with the prefix stay behind it (`call_order.ts`).
+ * Otherwise, a retry of the batch could delete what they wrote.
+ */
 function barrierPrefixOf(operation: Request): string | undefined {
   if (operation.type !== "delete" || operation.batch?.sinceRevision) {
     return undefined;

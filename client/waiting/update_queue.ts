@@ -1,6 +1,8 @@
 /**
  * Lets the updates of one key in one client run one after the other, so that they don't conflict.
- * Each update passes the key's latest value to the next update, which can then skip its read.
+ * An _update_ reads the key, passes the value to a function of the program, and writes the result
+ * unless the key has changed meanwhile (`../transactions/update.ts`). Each update passes the key's
+ * latest value to the next update, which can then skip its read.
  *
  * ```text
  *   first    get ─▶ change ─▶ write ─┐
@@ -61,7 +63,10 @@ export class QueuePlace {
   readonly #name: string;
   readonly #queue: UpdateQueue;
   readonly #ticket: Ticket;
-  /** After this long without progress, such as in an outage, an update stops waiting. */
+  /**
+   * If the first update keeps its slot for this long, a waiting update takes the slot. An update
+   * that hangs would otherwise make the updates behind it time out.
+   */
   readonly #takeOverMs: number;
 
   /** Joins the queue of the key with this name, at its end. @throws {DkvError} OVERLOADED */
@@ -128,7 +133,7 @@ export class QueuePlace {
     if (this.isFirst) this.#queue.state = state;
   }
 
-  /** Call when the update has succeeded: see `Slots.measure`. */
+  /** Call when the update has succeeded, before it leaves. Tells the line how fast the store is. */
   measure(): void {
     this.#queue.slots.measure(this.#ticket);
   }
