@@ -4,8 +4,9 @@
  * backup continue from any entry of the retained history, long after the log has dropped that
  * entry.
  *
- * The timeline is derived from the replicated state and never affects it. Each block names the
- * entry that precedes it, so that a reader notices a gap.
+ * The timeline is derived from the replicated state and never affects it. Each row of the table is
+ * a _block_, with the events of some consecutive entries. A block names the entry that precedes it,
+ * so that a reader notices a gap.
  *
  * The renewal of a lease or a TTL takes about 20 bytes plus its key, which no quota counts. The
  * size of the history that `dkv status` shows leaves out the renewals, and the index by which a
@@ -115,6 +116,7 @@ export class TimelineTable {
     if (state.restore?.isLoading) return this.flush();
     if (state.userRevision !== this.#userRevision) {
       this.#userRevision = state.userRevision;
+      // The store has a secret for signing tokens only while authentication is enabled.
       this.add({ type: "auth", isEnabled: state.tokenSecret !== "" });
     }
     this.add({ type: "entry", point: state });

@@ -74,6 +74,7 @@ export class ForwardedProposals {
       () => ({ floor: 0, ids: new Set() }),
     );
     seen.floor = Math.max(seen.floor, settledBelow);
+    // The set is in the order of arrival, so an id that has arrived late is only forgotten later.
     for (const id of seen.ids) {
       if (id >= seen.floor) break;
       seen.ids.delete(id);
@@ -142,7 +143,7 @@ export class ForwardedProposals {
     this.#bytes.release(proposalsBytes(proposals));
   }
 
-  /** Call when the leadership ends. Drops the queued proposals, and returns their bytes. */
+  /** Call when the leadership ends. Drops the queued proposals, and frees their budget. */
   close(): void {
     this.remove(this.#queue);
   }

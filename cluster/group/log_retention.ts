@@ -115,6 +115,7 @@ export class LogRetention {
   target(
     disk: RetainedLog,
     { progress, entriesMax, keptAfter = Infinity, isTight, tick }: {
+      /** What the leader knows about each member. Empty unless this replica leads. */
       progress: ReadonlyMap<MemberId, FollowerProgress>;
       entriesMax: number;
       /** The entries after this index are kept for a split, unless the log gets too large. */
@@ -126,6 +127,7 @@ export class LogRetention {
   ): Index {
     const spaceBytes = isTight ? TIGHT_BYTES : Infinity;
     const bytesMax = Math.min(LIMITS.catchUpBytesMax, spaceBytes);
+    // `beforeNewest` returns the index before the newest entries that fit into these limits.
     const usual = disk.beforeNewest({ entriesMax, bytesMax });
     const keepsMore = progress.values().some(({ match }) => match < usual) &&
       disk.rows.file.bytes >= LARGE_REPLICA_BYTES;

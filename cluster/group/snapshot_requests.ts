@@ -32,7 +32,9 @@ export class SnapshotRequests {
 
   /**
    * Waits for a commit of the rows, since a snapshot is a copy of the committed rows. Calls `done`
-   * with their index, or with null if a split forbids a snapshot (`Housekeeping.hasDroppedSplit`).
+   * with their index, or with null if the log has dropped entries after an unfinished split
+   * (`Housekeeping.hasDroppedSplit`). A follower could then skip the split's entry with the
+   * snapshot, and would make no copy for the new shard.
    */
   prepare(done: (index: Index | null) => void): void {
     const { disk, housekeeping } = this.#options;
@@ -51,6 +53,7 @@ export class SnapshotRequests {
   /** Call when the member has the log up to `index`, or with null if its snapshot is given up. */
   ended(member: MemberId, index: Index | null): void {
     const { core, enqueue } = this.#options;
+    // The core needs the outcome only while it leads, and still waits for this member's snapshot.
     if (core.progress().get(member)?.state !== "snapshot") return;
     const ok = index !== null;
     enqueue({ type: "snapshotSent", member, ok, index: index ?? 0 });

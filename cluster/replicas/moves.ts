@@ -120,10 +120,13 @@ export class Moves {
     // A quiescent group would take no more steps, so it stays awake until the move is complete.
     if (change !== null || isMoving(placement)) group.quiescence.disturb();
     if (change !== null) return this.#configure(group, change);
+    // The first of a group's replicas in the catalogue is the replica that should lead.
     this.#prefer(group, placement.replicas[0]!.id);
     if (!isMoving(placement)) return;
     if (!hasArrived(group.configuration, placement)) return;
     const members = membersOf(group.configuration);
+    // The epoch counts the changes of the catalogue. With it, the catalogue refuses the report if
+    // the group has been placed anew meanwhile.
     const { epoch } = this.#main.catalogue;
     const { term } = group.core;
     // Once the catalogue says that the move is complete, the former hosts delete their replicas. A

@@ -6,7 +6,10 @@
  *
  * SQLite commits into its write-ahead log, and a _checkpoint_ copies that log into the file. A
  * reader of an older state holds the checkpoint up. The log is _frozen_ once the file is about to
- * be replaced or deleted (`../disk/wal.ts`).
+ * be replaced or deleted (`../disk/wal.ts`). It has a _backlog_ while the checkpoints are behind.
+ *
+ * A commit is _overdue_ if the open transaction takes too much memory, or too much space for a full
+ * disk. It is _postponed_ if it has failed for lack of space (`../disk/commits.ts`).
  *
  * @module
  */
@@ -78,6 +81,7 @@ class Defragmentation {
   *run(onEnd: () => void): DiskSteps {
     try {
       yield* this.#repeat(() => this.#removeRows());
+      // Makes the following merges drop all removed versions from the key index, however few.
       this.#replica.merges.purge();
       yield* this.#repeat(() => this.#merge());
       // The first checkpoint after a reader has left only empties the write-ahead log.
@@ -115,6 +119,7 @@ class Defragmentation {
       return mergeInBackground(this.#replica.merges, this.#disk);
     }
     yield* this.#returnSpace();
+    // Give up if the commit has failed, or if a reader or a full disk makes the backlog stay.
     const isStuck = this.#isWalHeldUp || this.#disk.full;
     return !commits.isPostponed && !(isStuck && commits.hasWalBacklog);
   }
