@@ -173,6 +173,7 @@ export class BackupService {
    * incremental backup several times a second, so only the first of a connection gets a line.
    */
   #audit(job: Job): void {
+    // All calls of a connection share one `output`. Without it, a call counts as a new connection.
     const connection = job.reader?.output ?? {};
     const user = job.caller.type === "user" ? job.caller.name : "";
     if (job.cursors.size > 0 && this.#audited.get(connection) === user) return;

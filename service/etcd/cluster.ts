@@ -28,6 +28,7 @@ export const CLUSTER: EtcdHandlers<typeof CLUSTER_METHODS> = {
   async MemberAdd({ peerURLs, isLearner: hold }, context, options) {
     const { admin, config } = context;
     const address = addressIn(peerURLs);
+    // Unlike `members`, this call checks that the caller may change the members.
     const before = await admin.membersToChange(options);
     // The address is also taken if a member was added by it and has since moved. That member's id
     // is a hash of the address, so the new member would get the same id.
@@ -40,6 +41,7 @@ export const CLUSTER: EtcdHandlers<typeof CLUSTER_METHODS> = {
       before.every(({ nodeId }) => nodeId !== node.id)
     );
     const nodeId = known?.id ?? address;
+    // With `hold`, the node stays a learner until a client promotes it.
     await admin.changeMember(nodeId, { type: "add", address, hold }, options);
     const invited = { nodeId, address, isLearner: hold, isStarted: false };
     return { member: toMember(invited, context), members: toMembers(context) };

@@ -33,6 +33,7 @@ import {
 /** The numbers of the fields that hold nested responses, in `proto/etcd/rpc.proto`. */
 const RANGE_STREAM_RESPONSE = 1;
 const TXN_RESPONSES = 3;
+/** A `modify` computes a key's new value from its current value, and gets the response of a put. */
 const RESPONSE_OP = { range: 1, put: 2, modify: 2, delete: 3, transact: 4 };
 
 /** Approximate size of an event on the wire, besides its keys and values. */
@@ -206,6 +207,7 @@ function rangeFields(
 function rangePage(kvs: Entries): Uint8Array {
   writer.reset(sumBytes(kvs));
   etcd.writeRangeResponse(writer, { kvs, more: false, count: 0 });
+  // The page's buffer is recycled once it has been sent, so nothing may read the page afterwards.
   return sendOnlyOnce(writer.finish());
 }
 

@@ -71,7 +71,7 @@ export interface AcceptedRequest {
   readonly hasPriority?: true;
   /** Set for the files of the console. */
   readonly browser?: Browser;
-  /** True if the request has a valid token. */
+  /** True if the request has a valid token, so it needn't queue with unauthenticated requests. */
   readonly hasLogin?: boolean;
   /** Called instead of `respond` if the server refuses the body. */
   onRefused?(code: ErrorCode): void;
@@ -135,7 +135,10 @@ export class HttpRoutes {
     this.#options = options;
   }
 
-  /** Decides by its head what to do with a request. */
+  /**
+   * Decides by its head what to do with a request. `isSpare` is true if the server has accepted the
+   * request's connection although it has too many, so that health checks still get a response.
+   */
   accept(
     request: HttpRequest,
     { isSpare }: { isSpare: boolean },
@@ -273,6 +276,7 @@ export function browserOf({ header, method, authority }: HttpRequest): Browser {
   const origin = header("origin");
   return {
     acceptsGzip: /\bgzip\b(?!;q=0(\.0*)?(,|$))/.test(encodings),
+    // A GET loads a file of the console. A call of gRPC-Web is a POST, and its origin decides.
     isConsole: method === "GET" || !!origin?.endsWith(`//${authority}`),
     headers: origin
       ? ["access-control-allow-origin", origin, "vary", "origin"]
