@@ -30,8 +30,9 @@ export interface AdapterOptions {
 /**
  * Returns a function that resolves with the adapter's keys: the keys of `client` with `prefix`.
  *
- * For all calls on these keys, the client's timeout is a fixed limit. Adapters run in servers, and
- * their users can't pass a timeout, so each second of overload would add a second to every wait.
+ * The client's timeout usually starts again whenever the store answers a call ahead in the line.
+ * For all calls on these keys, it is a fixed limit instead. Adapters run in servers, and their
+ * users can't pass a timeout, so under overload, the waits would otherwise grow with the line.
  *
  * @throws {TypeError} without a client, or for an empty prefix, with which `clear` would delete
  *   everything.
@@ -52,6 +53,7 @@ export function keysOf(
   const open = () => {
     const opened = Promise.resolve(connectAgain?.() ?? client)
       .then((keyspace) =>
+        // With `partial`, the prefix needn't end in `/` or `:`.
         keyspace.prefix(prefix, { partial: true }).withFixedTimeout()
       );
     // The calls that are waiting get the error, and the next call opens the keys again. An error of

@@ -43,7 +43,8 @@ const RENEWALS_PER_TTL = 4;
 
 /**
  * The TTL that the store is asked for. A listener may be blocked or cut off just before a renewal
- * is due, and must keep its messages for the whole `leaseTtlMs` from then on.
+ * is due, and must keep its messages for the whole `leaseTtlMs` from then on. Renewals are a
+ * quarter of `leaseTtlMs` apart, so a third more covers that interval with a margin.
  */
 export function grantedTtlMs(leaseTtlMs: number): number {
   return Math.ceil(leaseTtlMs * 4 / 3);
@@ -149,6 +150,10 @@ export class ListenerLease {
     this.#owner.endpoints.connections.dependents.delete(this.#dependent);
   }
 
+  /**
+   * True if the next renewal is overdue by more than `TURN_MS_MAX`, the time after which an
+   * iteration of the event loop starts no further handler. The loop then counts as blocked.
+   */
   #isRenewalLate(nowMs: number): boolean {
     return nowMs > this.#sentMs + this.#intervalMs + TURN_MS_MAX;
   }

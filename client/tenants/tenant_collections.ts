@@ -132,6 +132,8 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
   async ready(options: CallOptions = {}): Promise<string[]> {
     checkOptions(options, CALL_OPTIONS);
     const failed = await this.#indexes.build(options);
+    // Tell the store the number of upgrades, so that the indexes keep doubts for the records of
+    // older versions. A user of one tenant has no permission to do that.
     await this.#indexes.announce(this.#format.upgrades?.length ?? 0, options);
     return failed.filter((tenant) => this.#names.isOfTenant(`${tenant}/`));
   }

@@ -57,12 +57,13 @@ export function* matchesAmong(
   { query, selection }: { query: QueryOperation; selection: IndexSelection },
 ): Generator<Match, undefined> {
   const { reverse, isTurned } = selection;
-  // A cursor lies between two ranks, and `gap` is the lowest rank above it. A query `isTurned` if
-  // it goes on from its cursor against the direction of its first page.
-  const gap = gapOfCursor(selection, query.after ?? "");
+  // A cursor lies between two ranks, and `bound` is the lowest rank above it. A query `isTurned` if
+  // it goes on from its cursor against the direction of its first page. The first page's direction
+  // still decides at which entry a record belongs, so the list is reversed only afterwards.
+  const bound = gapOfCursor(selection, query.after ?? "");
   const firsts = firstEntries(byRank(ranges, selection));
   for (const { own, rank } of isTurned ? [...firsts].reverse() : firsts) {
-    if (gap === null || (reverse ? rank < gap : rank >= gap)) {
+    if (bound === null || (reverse ? rank < bound : rank >= bound)) {
       yield { entry: own.read(), position: selection.cursorOf(rank) };
     }
   }
@@ -73,6 +74,7 @@ function* byRank(
   ranges: OwnIndexEntry[][],
   selection: IndexSelection,
 ): Generator<RankedEntry> {
+  // True if the first page was descending. A record then belongs at its highest rank.
   const reverse = selection.placesAtHighest;
   const queue = new RankQueue<RankedEntry & { at: number }>({ reverse });
   const addNextOf = (at: number) => {

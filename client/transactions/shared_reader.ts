@@ -17,7 +17,12 @@ import type { SnapshotResult } from "../operations/transact.ts";
 import type { Match } from "./query.ts";
 import { SeenScan } from "./scan.ts";
 
-/** How a run would choose its revision by itself. @internal */
+/**
+ * How a run would choose its revision by itself. Here, to _pin_ is to choose the one revision at
+ * which the run makes all its reads.
+ *
+ * @internal
+ */
 export interface OwnPin {
   /** The first key or range that the run has used. */
   readonly first: FullTarget;
@@ -33,13 +38,18 @@ export interface OwnPin {
  */
 export interface SharedReader
   extends Pick<Requests, "get" | "count" | "list" | "query"> {
-  /** Chooses the revision of the run. The result has no answer to `read`. */
+  /**
+   * Chooses the revision of the run. `read` is the run's first read, which the reader may send in
+   * the same request. The result has no answer to `read`: the run asks for that afterwards.
+   */
   pin(read: Operation, own: OwnPin): Promise<SnapshotResult>;
   /** Makes one call of a scan without totals, unless another view has made the same call. */
   readonly shareCall: ShareCall;
   /**
-   * Completes the totals of a scan's filter. It either yields the `candidates`, which the caller
-   * adds to the filter, and returns true. Or it adds totals that are known, and returns false.
+   * Completes the _totals_ of a scan, the counts and sums that the scan's filter collects. If
+   * another view or the last run has these totals, it adds them to the filter, and returns false.
+   * Otherwise, it yields the `candidates`, the records that the scan returns, and then returns
+   * true. The caller adds these records to the filter.
    */
   totals(
     scan: Scan,

@@ -125,8 +125,9 @@ export function afterFailure(error: DkvError, call: FailedCall): RetryDecision {
   const pauseMs = backoffMs(call.attempts, { random }) + random * extraMs;
   const needsTime = (isWrite && !maybeApplied) || hasClass(error, "timeout");
   const attemptMs = needsTime ? ATTEMPT_MS_MIN : 0;
-  // After SESSION_EXPIRED, the next attempt states a newer log index, so the store takes it for a
-  // new write. That is safe only if no earlier attempt can have been applied.
+  // A write states a log index from before its first attempt. SESSION_EXPIRED means that the store
+  // has forgotten writes after that index. The next attempt states a newer index, so the store
+  // takes it for a new write. That is safe only if no earlier attempt can have been applied.
   const mayApplyTwice = error.code === "SESSION_EXPIRED" && maybeApplied;
   // Timeouts are retried too: a node reports the end of the attempt's time, not of the call's time.
   const mayRetry = isOutage(error) && !isFinal && !mayApplyTwice;
@@ -138,7 +139,10 @@ export function afterFailure(error: DkvError, call: FailedCall): RetryDecision {
   return { ...facts, type: "fail", error: finalError(error, { maybeApplied }) };
 }
 
-/** True if the error proves that no copy of the write has had an effect, or ever will. */
+/**
+ * True if the error proves that no copy of the write has had an effect, or ever will. An error
+ * `isStored` if the store keeps it as the result of the write, so that no later copy is applied.
+ */
 function refusesEveryCopy(error: DkvError): boolean {
   return error.noEffect && (error.isStored || dependsOn(error) === "request");
 }
