@@ -61,29 +61,41 @@ export interface StoreParts extends StoreBase {
   readonly keys: Keys;
   /** Reads keys without the changes of a paused command. */
   readonly visible: VisibleKeys;
+  /** The key index. The members `index…` below are about secondary indexes. */
   readonly index: KeyIndex;
   readonly renewals: Renewals;
+  /** Reads past changes in their order, for watches. */
   readonly eventHistory: EventHistory;
   readonly queueReader: QueueReader;
+  /** Counts the work and the bytes that a command causes, to limit them. */
   readonly budget: CommandBudget;
+  /** Tells commands which keys have expired, but aren't deleted yet. */
   readonly expired: ExpiredKeys;
+  /** Deletes the keys whose TTL or lease has ended. */
   readonly expiry: Expiry;
+  /** Tells when keys have changed, and which keys differ between two revisions. */
   readonly keyHistory: KeyHistory;
   readonly compactor: Compactor;
+  /** The erased tenants, which take no keys or jobs until they are reopened. */
   readonly closedTenants: ClosedTenants;
   readonly leases: Leases;
   readonly queues: Queues;
+  /** Stores the messages of all queues. */
   readonly messageIndex: MessageIndex;
   readonly indexDefinitions: Definitions;
   readonly indexReader: IndexReader;
+  /** Changes the entries of indexes together with their records. */
   readonly indexUpkeep: IndexUpkeep;
+  /** Creates, builds and drops indexes. */
   readonly indexLifecycle: IndexLifecycle;
   readonly doubtTracking: DoubtTracking;
   readonly sessions: Sessions;
   readonly users: Users;
   readonly catalogue: Catalogue;
+  /** All kinds of state, such as keys and queues, for work that must cover each of them. */
   readonly kinds: readonly StateKind[];
   readonly restore: Restore;
+  /** Decides which keys belong to this shard, and which are foreign. */
   readonly ownership: Ownership;
   readonly splitting: Splitting;
   readonly trimming: Trimming;

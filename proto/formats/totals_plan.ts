@@ -136,6 +136,8 @@ export class TotalsPlan {
     this.#takesAllTypes = takesAllTypes;
     const summed = of.map(namesOf);
     const grouped = groupBy.map(({ field }) => namesOf(field));
+    // Two paths through one array, such as `lines.sku` and `lines.cents`, could mean the same
+    // element or any two. `shared.watch` makes the scan refuse a record with such an array.
     for (const first of [...summed, ...grouped]) {
       // A condition on `lines.cents` would seem to choose the lines whose `cents` are added.
       const allowsSame = grouped.includes(first);
@@ -188,6 +190,7 @@ export class TotalsPlan {
         } isn't a number, a bigint, a decimal or a date`;
       }
       if (reading === "read") continue;
+      // Sums are exact, so a number such as 1e9000 would make them slow to compute, and long.
       if (type === NUMBER_TYPE && !isCompact(value)) return LEFT_TO_READ;
       if (!this.#takesAllTypes && isDateOrDecimal(value)) return LEFT_TO_READ;
     }

@@ -1,7 +1,8 @@
 /**
- * A layer of a tree (`tree.ts`) has the changes of one period, sorted by key. It is either a
- * _memtable_, in memory (`memtable.ts`), or a _run_, which is a B-tree on disk (`run.ts`). This
- * module defines the interface of both.
+ * The key index keeps its keys in log-structured merge trees (`tree.ts`). A _layer_ of such a tree
+ * has the changes of one period, sorted by key. It is either a _memtable_, in memory
+ * (`memtable.ts`), or a _run_, which is a B-tree on disk (`run.ts`). This module defines the
+ * interface of both.
  *
  * A layer has one _item_ for each key: the versions from the layer's period, and whether the key
  * existed before them. The version of a delete is a _tombstone_. Long lists of versions move into
@@ -87,11 +88,12 @@ export interface IteratorOptions extends KeySpan {
 export type KeyTest = (key: Key) => boolean;
 
 export interface Layer {
-  /** The logical bytes of all its versions (`version.ts`). */
+  /** The size of all its versions before compression (`version.ts`). */
   readonly logicalBytes: number;
   /**
    * The logical bytes of the tombstones that reads have passed, and wouldn't after a merge of
-   * this layer with the newer layers. It isn't stored.
+   * this layer with the newer layers. The tree begins that merge once these bytes outweigh the
+   * layers that it would rewrite. The number isn't stored.
    */
   skippedBytes: number;
   find(key: Key): Item | null;
@@ -103,7 +105,8 @@ export interface Layer {
   iterate(options: IteratorOptions): Iterator<Item, undefined> & Iterable<Item>;
   /**
    * Calls `test` with the keys of a binary search, which include the layer's last key that passes.
-   * It returns nothing: `test` itself keeps what it learns.
+   * It returns nothing: `test` itself keeps what it learns. That is how `keyAt` in `tree_reader.ts`
+   * finds the n-th key of a span, by narrowing the span with the keys of one layer after the other.
    */
   bisect(test: KeyTest): void;
 }

@@ -45,7 +45,11 @@ export interface Session {
   readonly clientHash: number;
   /** The client has confirmed the results of all writes with lower sequence numbers. */
   doneBelow: number;
-  /** The highest number of given-up writes that the client has stated. */
+  /**
+   * Each attempt states how many writes its client has given up without knowing their outcome. This
+   * is the highest such number. It works like a fencing token, so that a write that was given up
+   * can't take effect after a later write (`sessions.ts`).
+   */
   givenUp: number;
   /**
    * The session knows all writes of its client that were applied after this log index. Writes up to
@@ -96,6 +100,7 @@ export class SessionCache {
 
   constructor(store: SessionCacheNeeds) {
     this.#store = store;
+    // The cache begins empty, so all deferred rows must be written: reads don't find them.
     store.rows.sessions.flush();
   }
 
@@ -130,6 +135,7 @@ export class SessionCache {
       if (cached === undefined) return row;
       // All sessions after a cached session are cached, too.
       if (cached.place === row.place) return undefined;
+      // The row is outdated: its session has moved to a later place.
       earliest.place = row.place + 1;
     }
   }
@@ -168,7 +174,11 @@ export class SessionCache {
     this.#store.rows.sessions.remove(session.client);
   }
 
-  /** Call at the end of each log entry, with its log time. Saves the changed sessions. */
+  /**
+   * Call at the end of each log entry, with its log time. The rows of the changed sessions are
+   * _deferred_: they are written only at the next commit, or when their session leaves the cache,
+   * because a busy session changes many times until then.
+   */
   flush(timeMs: number): void {
     this.#shrink(timeMs);
     for (const session of this.#dirty) {
