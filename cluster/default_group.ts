@@ -134,7 +134,10 @@ export class DefaultGroup {
     this.#group.requests.read(done, timeoutMs, { skipsData: true });
   }
 
-  /** A linearizable read that the log never reports as a slow request. See `Requests.read`. */
+  /**
+   * A linearizable read for the node's own health checks, which is never logged as a slow request.
+   * With `skipsData`, it doesn't wait until writes of keys and queues are applied.
+   */
   probe(
     done: ReadCallback,
     { timeoutMs, skipsData }: { timeoutMs: number; skipsData: boolean },

@@ -92,6 +92,7 @@ export class DatabaseList {
   async list(options: CallOptions): Promise<ListDatabasesResponse> {
     await this.#admin.admit({ type: "look" }, options);
     const timeoutMs = this.#admin.admission.timeoutOf(options);
+    // Right after a split, the shards' counts could have the child's keys twice, or not at all.
     await awaitSplitCounts(() => this.#admin.catalogue, {
       ...this.#options,
       timeoutMs,
@@ -212,6 +213,8 @@ function shardInfo(
   { load, health }: { load: BalancerGroup | undefined; health: GroupHealth },
 ): Shard {
   const { leader = null, leaderLoad = 0, bytes = 0 } = load ?? {};
+  // During a move, `former` has the replicas that the group is leaving, which still have the data.
+  // `incoming` is the id of the new replica, which may not be a voter yet.
   const { id, replicas, former, incoming } = group;
   const present = [...replicas, ...former].filter(({ id, host }) =>
     id !== incoming && !health.unavailable.includes(nodeOfMember(host))

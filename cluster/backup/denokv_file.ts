@@ -116,6 +116,8 @@ export async function openDenoKvFile(
   try {
     using db = new DatabaseSync(copy);
     checkSqliteFile(db, { path: copy, checksLog: !isUnverified });
+    // Here, a replica is the local copy that the program denokv keeps of a database of Deno Deploy.
+    // It has other tables.
     if (isReplica(db)) {
       warnings.push(...convertReplica(db, path));
       db.exec(ADD_QUEUE);
@@ -231,6 +233,7 @@ function* messagesOf(
 ): Generator<MessageRow> {
   using db = new DatabaseSync(path);
   let count = 0;
+  // `queue_running` has the messages that were being handled. They become ready again at once.
   const messages =
     `SELECT ts AS dueMs, ${MESSAGE_COLUMNS} FROM queue UNION ALL SELECT 0, ${MESSAGE_COLUMNS} FROM queue_running ORDER BY 1`;
   for (const row of rowsOf<QueueRow>(db, messages)) {

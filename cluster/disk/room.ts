@@ -24,11 +24,14 @@
  * discard history that nobody gave up. And the reserve can't cover the delete of all keys at once,
  * because it would be larger than the data.
  *
- * A replica can't refuse an entry that doesn't fit. So log entries say how much one revision may
- * delete, and whether the disks or the quota are full. The store then keeps only the beginning of a
- * job's error, and sessions add only 2 MiB of results, besides the oldest result of each client.
- * The timeline grows by at most 256 KiB, and the log of the messages' changes shrinks to 4 MiB. So
- * a backup that is far behind must copy the group again.
+ * A replica can't refuse a log entry that doesn't fit. So log entries say how much one revision may
+ * delete, and whether the disks or the quota are full. While they are full, the store keeps only
+ * the beginning of a job's error, and sessions add only 2 MiB of results, besides the oldest result
+ * of each client.
+ *
+ * On a full disk, the timeline grows by at most 256 KiB, and the log of the changes to the queues'
+ * messages (`message_log.ts`) shrinks to 4 MiB. `dkv backup --follow` resumes from these two, so a
+ * backup that is far behind must copy the whole group again.
  *
  * @module
  */

@@ -105,9 +105,11 @@ export class KeyChecks {
     for (const replica of replicas.dormancy.awake) {
       const { id, store } = replica.group;
       this.#noteFailure(replica); // The file may have a fault from before the start.
+      // A store's first check begins only when the first verification of its file has ended.
       if (this.#known.has(store) || replicas.isVerifying(id)) continue;
       this.#known.add(store);
       this.#firstChecks++;
+      // The scheduler runs the jobs of one owner one after the other.
       const options = { priority: "keyCheck", owner: this } as const;
       this.#run(replica, options, () => this.#firstChecks--);
     }
@@ -195,6 +197,7 @@ export class KeyChecks {
   #hurryIfQuiet(): void {
     const { replicas, scheduler, tickMs } = this.#options;
     const sample = this.#sample;
+    // Refunded time doesn't count for the share of the checks.
     if (sample.isQuiet) scheduler.refund("keyCheck", tickMs);
     sample.elapsedMs += tickMs;
     if (sample.elapsedMs < SAMPLE_MS) return;
@@ -238,6 +241,8 @@ export class KeyChecks {
     const step = () => {
       let hasMore = false;
       if (group.store === store) {
+        // With `probe`, the file doesn't remember damage that this step finds. Remembered damage
+        // would stop the replica, even if a majority needs it.
         replica.guard(() =>
           hasMore = !disk.rows.file.probe(() => steps.next()).done
         );
