@@ -51,7 +51,10 @@ export class Timers {
     return dueMs;
   }
 
-  /** The log time at which the next lease expires; Infinity if never. */
+  /**
+   * The log time at which the next lease expires; Infinity if never. The leader asks, to know when
+   * it must propose an entry.
+   */
   get dueLogMs(): number {
     if (this.#store.restore.isLoading) return Infinity;
     let dueMs = Infinity;
@@ -86,7 +89,9 @@ export class Timers {
 
   /**
    * The log time at which the next lease expires; null if none does. Leases that have run out, and
-   * only wait for their delete (`deletes/expiry.ts`), count only while a command is paused.
+   * only wait for their delete (`deletes/expiry.ts`), count only while a command is paused. The
+   * group asks, to find a lease that has run out since the last log entry (`hasExpiredLease` in
+   * `cluster/group/group_clock.ts`).
    */
   get nextLeaseDeadlineMs(): number | null {
     if (this.#store.restore.isLoading) return null;
@@ -121,7 +126,10 @@ export class Timers {
     return unplannedTimers(this.#store.visible, this.#store.queues.schedules);
   }
 
-  /** The timers of all schedules, with null after each queue. The store may change in between. */
+  /**
+   * The timers of all schedules. A null follows each queue, so that the caller can pause among many
+   * queues without schedules. The store may change in between.
+   */
   cronTimers(): Iterator<CronTimer | null> {
     return allTimers(() => this.#store.visible);
   }

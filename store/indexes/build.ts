@@ -3,6 +3,8 @@
  * older than the index. Newer records get their entries when they are written (`upkeep.ts`).
  *
  * The size of a step depends only on the state, so all replicas end it at the same record.
+ * `lifecycle.ts` runs the steps. A step counts its work twice: `stepBudget` says when to pause,
+ * which differs between replicas, and `budget` has the work of the command, on which all agree.
  *
  * @module
  */
@@ -97,7 +99,8 @@ export function* buildStep(
     stepBudget.meter,
   );
   const records = found.filter(({ key }) => !definitions.isForeign(key));
-  // An expired record must not make the build fail, so the store deletes such records first.
+  // An expired record must not make the build fail. `isInTheWay` makes the store delete the record
+  // after this command, and the next step begins at the same cursor.
   const obstacles = records.filter((record) =>
     expired.has(record) && expired.isInTheWay(record.key)
   );
@@ -133,6 +136,7 @@ export function* buildStep(
     entryBytes += entriesBytes(key, accepted) + doubtBytes(key, kind);
     budget.reserve(accepted.length * WORK.row);
     stored = withMultikeyFields(stored, parsed.arrayFields[0]!);
+    // A record that was written after the creation of the index got its entries from that write.
     if (hasEntries(stored, record)) continue;
     for (const tuple of accepted) entries.push(entryKeyOf(own, tuple, key));
     if (kind) entries.push(doubtKeyOf(own, kind, record));
@@ -164,6 +168,8 @@ export function* nextRecords(
       const isFull = visited++ === LIMITS.indexBuildStepRecords ||
         bytes >= STEP.valueBytes;
       if (isFull) return { records, next: record.key };
+      // The build of a declaration walks through all tenants. At a key that the declaration doesn't
+      // cover, the walk begins again at the next key that may be covered.
       start = endOfGap(index.prefix, record.key);
       if (start !== null) break;
       records.push(record);

@@ -2,6 +2,9 @@
  * Finds the definitions of secondary indexes as they were at a revision. Definitions are keys with
  * a history (`layout.ts`), so a read of a past revision sees the indexes of that time.
  *
+ * A tenant _inherits_ an index from each declaration (`inheritance.ts`). A _flaw_ marks old records
+ * that the declaration would have refused, such as duplicates in a unique index (`flaws.ts`).
+ *
  * @module
  */
 
@@ -94,6 +97,8 @@ export class IndexReader {
       throw new DkvError("INDEX_INVALID", text);
     }
     let stored = this.find(index, revision);
+    // A tenant may have the same index both as its own and from a declaration. While its own index
+    // isn't ready, the inherited index serves the tenant.
     if (stored.state !== "ready") {
       stored = this.#findInherited(stored.index, revision) ?? stored;
     }
@@ -118,6 +123,7 @@ export class IndexReader {
     let entries = found.state === "failed"
       ? 0
       : yield* count(prefixRange(entryPrefixOf(found)));
+    // The keys of flaws have the same prefix as the entries (`layout.ts`), so they were counted.
     if (isDeclaration(index.prefix)) {
       entries -= yield* count(prefixRange(flawPrefixOf(found)));
     }

@@ -17,6 +17,7 @@ import { type Horizon, isObsoleteTombstone } from "./version.ts";
 const OVERFLOW_FACTOR = 8;
 
 export class MergedItem implements NewItem {
+  /** True if the key exists according to the layers that are older than all merged layers. */
   readonly existed: boolean;
   /** Empty if nothing is left of the key. */
   readonly versions: KeyVersion[] = [];

@@ -6,8 +6,8 @@
  * The first step also closes the tenant's name, so that the tenant takes no new keys or jobs
  * (`store/deletes/closed_tenants.ts`). `reopenTenant` opens the name again.
  *
- * An erase ends with a revision that changes no data, so that even an idle shard can compact its
- * last deletes.
+ * A compaction never removes the deletes of the newest revision. So an erase ends with a revision
+ * that changes no data, or an idle shard would keep the names of the last deleted keys.
  *
  * @see docs/decisions.md#one-declaration-covers-every-tenant
  * @module
@@ -55,6 +55,9 @@ export const ERASE_TENANT: CommandDefinition<
       isFinished: !erased.more,
       hasDeleted: mvcc.revision > revision,
     });
+    // The store's summary of compacted deletes (`store/versions/removed_deletes.ts`) would
+    // otherwise keep the names of some erased keys. This also adds the revision without data, if
+    // the newest revision has changed a key of the tenant.
     if (!erased.more) compactor.releaseNames(prefix);
     return { type: "eraseTenant", ...erased, timeMs: keys.wallTimeMs };
   },
@@ -73,6 +76,7 @@ export const REOPEN_TENANT: CommandDefinition<ReopenTenantRequest, "done"> = {
 };
 
 function checkTenant(request: EraseTenantRequest | ReopenTenantRequest): void {
+  // The node has moved the call's write id to the command, so the request must have none left.
   refuseWriteId(request);
   const prefix = `${request.tenant}/`;
   if (tenantPrefixOf(prefix) === prefix && !isBookkeeping(prefix)) return;

@@ -1,6 +1,8 @@
 /**
  * `split` gives the upper part of a shard's range to a new shard, and `trimShard` deletes a part of
- * what a shard no longer owns. `store/splits/` does the work of both.
+ * what a shard no longer owns. `store/splits/` does the work of both. No client sends these
+ * commands: the shard's leader proposes them (`cluster/split/splits.ts`,
+ * `cluster/group/trim_steps.ts`).
  *
  * @module
  */
@@ -14,6 +16,9 @@ export const SPLIT: CommandDefinition<Split, "done"> = {
   footprint: () => ({ type: "administer", action: "split a shard" }),
 
   apply(split, { store: { splitting, queues } }) {
+    // The split itself happens at the end of the log entry. `request` returns false if the split
+    // has happened already, because a new leader may propose it again. Both successors get each
+    // declared queue, and without the reset, both would report its counts of past messages.
     if (splitting.request(split)) queues.resetDeclaredTotals();
     return { type: "done" };
   },
@@ -25,6 +30,8 @@ export const TRIM_SHARD: CommandDefinition<TrimShard, "done"> = {
   footprint: () => ({ type: "administer", action: "split a shard" }),
 
   *apply({ shardsMin }, { store: { trimming, restore } }) {
+    // Each split raises the shard's `shardsMin`, so `advance` can ignore a step that was proposed
+    // before the latest split. The end of a restore begins the trimming anew.
     if (!restore.isLoading) yield* trimming.advance(shardsMin);
     return { type: "done" };
   },

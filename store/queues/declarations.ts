@@ -107,6 +107,8 @@ export class Declarations {
     const hasWork = queue.count("ready") > 0 &&
       this.#index.heads.declarationOf(queue) !== undefined;
     const waits = hasWork && this.#allowanceOf(queue, term) > 0;
+    // The line is sorted by `lineRunning`, and then by `lineTurn`, which tells since when the queue
+    // waits. A queue that waits already keeps its turn. The turn 0 means that it isn't in line.
     state.lineTurn = waits ? state.lineTurn || this.#index.nextSequence() : 0;
     state.lineRunning = waits ? queue.count("running") : 0;
   }
@@ -152,6 +154,8 @@ export class Declarations {
       const { rateLimit } = this.#settings.of(queue);
       if (rateLimit) countDeliveries(queue.state, rateLimit, { nowMs, count });
     }
+    // An unfinished search or sweep sets the queue's timer to now, so that the work goes on even if
+    // no command arrives.
     if (backlog.isCutShort || state.sweepStart !== "") state.wakeAtMs = nowMs;
     return { assignments, visited: backlog.visited.keys() };
   }
