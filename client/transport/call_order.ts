@@ -47,7 +47,8 @@ export interface OrderedCall<Call> {
   earlier: Call[] | null;
   /**
    * The calls that the request of this call names, so that the store applies them first. This call
-   * may be sent as soon as they are in flight.
+   * may be sent as soon as they are in flight. `operation_lifecycle.ts` moves these calls here from
+   * `earlier`.
    */
   follows: Call[] | null;
 }
@@ -169,8 +170,9 @@ export class CallOrder<Call extends OrderedCall<Call>> {
   }
 
   /**
-   * True for a write that may be in the range of a barrier. A barrier may wait for the expiry of
-   * its range, and must not hold up writes of other keys.
+   * True for a write that may be in the range of a barrier. That includes a write without `keys`,
+   * such as the delete of another range. Writes of other keys must not be held up, because a
+   * barrier can take long: the store first deletes the expired keys in its range.
    */
   #followsBarrier({ sequence, keys }: Call): boolean {
     return sequence > 0 &&

@@ -5,7 +5,8 @@
  *
  * A call may wait in a line (`line.ts`), or _lead_ a line: it has the slot for which the calls in
  * that line wait. When the store answers a leading call, the waiting calls _move up_: each call
- * with the client's default timeout starts that timeout again.
+ * with the client's default timeout starts that timeout again. Such a timeout is _patient_, whereas
+ * a `timeoutMs` that the program has passed is _fixed_.
  *
  * @module
  */
@@ -70,6 +71,7 @@ export class Deadline extends Timeout {
     this.#describe = options.describe;
   }
 
+  /** {@linkcode wait} has a timer outside of any line, so a line must report its progress. */
   override get isWatched(): boolean {
     return true;
   }
@@ -202,7 +204,10 @@ export class Deadline extends Timeout {
   }
 }
 
-/** A fixed timeout counts from the call itself, and so does any timeout without a client. */
+/**
+ * A patient timeout starts when the present iteration of the event loop ends. A fixed timeout, and
+ * any timeout without a client, counts from the call itself, so it gets an iteration that ends now.
+ */
 function clientTimeoutOf(
   { timeoutMs, [STEP_OF]: whole }: CallOptions,
   client: ClientTimeout | undefined,
