@@ -40,6 +40,8 @@ export function wrongShardText(
     if (owner === shard) return message;
     return `${message}: it belongs to shard ${name}#${owner}, not to ${name}#${shard}`;
   }
+  // The full name of a shard also says how many shards the caller knows: `events#2/5/1` is shard 2
+  // for a client that knows 5 shards, in a database that was created with 1.
   const names = descendantsOf(layout, shard)
     .map((number) => formatShardName(name, currentName(layout, number)));
   if (names.length === 1) return message;
@@ -51,7 +53,10 @@ export function wrongShardText(
   } and ${shown.at(-1)}`;
 }
 
-/** A shard splits, and begins to refuse calls, shortly before the catalogue lists the new shard. */
+/**
+ * The layout, with the cut of a running split that is _decided_, and so can no longer be given up.
+ * A shard splits, and begins to refuse calls, shortly before the catalogue lists the new shard.
+ */
 function layoutAfterDecided(database: Database): ShardLayout {
   const layout = layoutOfDatabase(database);
   const { isDecided, split } = database.splitting ?? {};

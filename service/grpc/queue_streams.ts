@@ -131,7 +131,13 @@ function timeMsOf(changes: QueueChanges): number {
   return views.timeline.state.wallTimeMs;
 }
 
-/** Serves a call of `WatchMessage`: streams a message's changes until its job ends. */
+/**
+ * Serves a call of `WatchMessage`: streams a message's changes until its job ends.
+ *
+ * An id can name several messages, one after the other, and later messages have higher _numbers_.
+ * `since` is the number of the newest message with the id when the call begins, so the end of an
+ * older message doesn't end the stream.
+ */
 export async function* watchMessage(
   target: QueueCall,
   id: string,

@@ -31,9 +31,9 @@ export interface ListenerOptions extends Address {
 
 const HANDSHAKE_MS_MAX = 10_000;
 /**
- * Replaces `LIMITS.handshakesMax` when handshakes would take the file descriptors of the disk. If
- * this limit applied during every shortage of descriptors (`file_descriptors.ts`), a few clients
- * could abort each handshake of another node.
+ * Replaces `LIMITS.handshakesMax` when handshakes would take the last file descriptors, which the
+ * node needs to write its journal. If this limit applied during every shortage of descriptors
+ * (`file_descriptors.ts`), a few clients could abort each handshake of another node.
  */
 const SCARCE_HANDSHAKES_MAX = 16;
 
@@ -62,6 +62,7 @@ export class Listener {
   async open(): Promise<void> {
     const { host, port, descriptors, onConnection } = this.#options;
     const server = createServer({ noDelay: true }, (socket) => {
+      // `take` counts the new socket, and returns false while file descriptors are short.
       const isAmple = descriptors.take();
       if (this.#tlsServer === null) return onConnection(socket);
       const max = isAmple || descriptors.sufficeForDisk()
