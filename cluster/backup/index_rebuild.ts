@@ -126,6 +126,8 @@ class Rebuild {
       const recent = index.renewed.leaseOf(record);
       const lease = this.#oldLeaseOf(record) ?? recent;
       index.append(record, old);
+      // `append` has listed the version under the deadline with which it was written, and the new
+      // index has the timeline's renewal, `recent`. `renew` corrects both.
       if (lease !== record.lease || lease !== recent) {
         index.renew(record, lease);
       }
@@ -190,6 +192,8 @@ class Rebuild {
         if (event.type === "entry" && this.#coveredPosition === Infinity) {
           this.#coveredPosition = event.point.position;
         }
+        // The timeline has a renewal as the row of a lease, whose id encodes the position of the
+        // renewed version (`store/deadlines/renewals.ts`).
         if (event.type !== "putLease") continue;
         const position = renewedPosition(event.row.lease);
         if (position === null) continue;
