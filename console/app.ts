@@ -137,7 +137,10 @@ async function ownStatus(signal: AbortSignal): Promise<OwnStatus> {
   }
 }
 
-/** See {@linkcode UserRoles}. */
+/**
+ * The roles of the user, for {@linkcode UserRoles}; none until they are loaded. Null without a
+ * login, or if they can't be loaded: the pages then offer every button.
+ */
 function useRoles({ isNeeded }: { isNeeded: boolean }): Roles | null {
   const { user } = session;
   const load = async (signal: AbortSignal) => {
@@ -296,6 +299,9 @@ function signOut(token: string): void {
 }
 
 const root = document.body.appendChild(document.createElement("div"));
+// A sign-out in any tab ends the logins of all tabs, but each tab must log its own token out at the
+// nodes. `endedToken` is a token that was ended while this tab showed another site, and
+// `onOutdated` reports an end after this page has loaded.
 if (session.endedToken === "") render(h(App, null), root);
 else signOut(session.endedToken);
 session.onOutdated(() => signOut(session.token));
