@@ -8,8 +8,8 @@
 export const ROOT_ROLE = "root";
 
 /**
- * The role that may read backups. Without the prefix, a role `backup` in a snapshot of etcd
- * would give its users all data.
+ * The role that may read backups. The import of an etcd snapshot brings etcd's users and roles. If
+ * this name lacked `dkv:`, the users of an imported role named `backup` could read all data.
  */
 export const BACKUP_ROLE = "dkv:backup";
 
