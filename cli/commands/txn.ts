@@ -36,6 +36,7 @@ import { type Flags, parseLeaseId, repeated } from "../flags.ts";
 import { FILE_FLAGS, streamOf } from "../input.ts";
 import type { Invocation } from "../invocation.ts";
 import { KEY_COMMANDS, list } from "./keys.ts";
+import { keyOf } from "../selection.ts";
 import { green, yellow } from "../terminal.ts";
 import { inFile, LineError, placeOf, readLines } from "../text_input.ts";
 
@@ -223,7 +224,7 @@ export function parseCondition(text: string): Compare {
         refuse(
           "expected a form like version(KEY) = 0, value(KEY) = TEXT or exists(KEY)",
         );
-    const key = wordOf(quoted) || refuse("the key is missing");
+    const key = keyOf(wordOf(quoted) || refuse("the key is missing"));
     if (attribute === "exists" || attribute === "missing") {
       if (sign !== undefined) refuse(`${attribute}(KEY) takes no comparison`);
       const relation = attribute === "exists" ? "greater" : "equal";

@@ -24,7 +24,7 @@ import {
   formsOf,
   type Invocation,
 } from "../invocation.ts";
-import { BOUNDS, KEYS_FLAGS, rangeOf } from "../selection.ts";
+import { BOUNDS, keyOf, KEYS_FLAGS, rangeOf } from "../selection.ts";
 import { note, shellWord, table } from "../terminal.ts";
 
 type Action<F extends Flags> = (
@@ -129,7 +129,9 @@ async function listRoles(users: Users, cli: Invocation): Promise<void> {
 function keysOf(cli: Invocation<typeof ROLE_FLAGS>): Keys {
   const { key, prefix } = cli.flags;
   const [keys, ...others] = [
-    key === undefined ? undefined : { range: { start: key, end: `${key}\0` } },
+    key === undefined
+      ? undefined
+      : { range: { gte: keyOf(key), lte: keyOf(key) } },
     prefix === undefined ? undefined : { prefix },
     rangeOf(cli),
   ].filter((selected) => selected !== undefined);

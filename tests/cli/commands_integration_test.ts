@@ -23,6 +23,7 @@ clusterTest(
     await bytes(dkv, cluster);
     await changes(dkv);
     await ttlOfDenoKv(dkv, cluster);
+    await keysOfDenoKv(dkv, cluster);
     await transactions(dkv);
     await bench(dkv);
     await databases(dkv);
@@ -100,6 +101,31 @@ async function ttlOfDenoKv(dkv: CommandLine, cluster: TestCluster) {
   await eventually("the expiry", async () => {
     return (await kv.get(["code", 1])).value === null;
   });
+}
+
+/** Taken literally, such a text would sort after all keys of Deno KV, and name none of them. */
+async function keysOfDenoKv(dkv: CommandLine, cluster: TestCluster) {
+  using kv = await openKv(cluster.addresses);
+  for (const at of [1, 2, 3, 4, 5]) await kv.set(["seats", at], at);
+  const stored = async () =>
+    (await Array.fromAsync(kv.list({ prefix: ["seats"] })))
+      .map(({ key, value }) => [key[1], value]);
+  const key = (at: number) => `denokv/default/["seats",${at}]`;
+  await dkv.json(`del --from denokv/default/ --to '${key(2)}'`);
+  await dkv.json(`rename '${key(2)}' '${key(6)}'`);
+  assertEquals(await stored(), [[3, 3], [4, 4], [5, 5], [6, 2]]);
+
+  const exists = `exists(${JSON.stringify(key(3))})`;
+  const [{ results }] = await dkv.json(
+    `txn --if '${exists}' --then 'del ${key(3)}' ` +
+      `--then 'rename ${key(4)} ${key(7)}' ` +
+      `--then 'list denokv/default/["seats"]'`,
+  );
+  assertEquals(results.at(-1).entries.length, 3);
+  await dkv.json(`put '${key(5)}' A`);
+  assertEquals(await stored(), [[5, Uint8Array.of(65)], [6, 2], [7, 4]]);
+  await dkv.json(`txn --then 'del --prefix denokv/default/["seats"]'`);
+  assertEquals(await stored(), []);
 }
 
 async function transactions(dkv: CommandLine): Promise<void> {
