@@ -143,6 +143,7 @@ export async function showStatus(
     totals:
       `${enqueuedTotal} enqueued, ${completedTotal} completed, ${failedTotal} failed`,
     tenants: status.tenants ?? null,
+    // If a declaration covers the queue, the count leaves out the listeners for all tenants.
     listeners: `${status.listeners}${status.isDeclared ? " own" : ""}`,
     ...factsOf(settings),
   };

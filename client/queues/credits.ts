@@ -51,10 +51,14 @@ export function divideCredits(shares: readonly Share[], total: number): void {
   const busy = shares.filter(({ wanted }) => wanted > 0);
   const idle = shares.filter(({ wanted }) => wanted === 0);
   const free = () => total - sum(shares, claimOf);
+  // What the busy shards lack comes from the free credits, and then from the idle shards.
   takeSpare(idle, sum(busy, lackOf) - free());
+  // If the claims still exceed `total`, the busy shards lose their unused credits, too.
   takeSpare(busy, -free());
   if (busy.length === 0) return deal(idle, free());
   deal(busy, free());
+  // If idle shards still have unused credits, there is no shortage. Otherwise, the shards with
+  // large claims must give up credits, or they would keep their lead for as long as they have jobs.
   if (sum(idle, spareOf) > 0) return;
   level(shares, Math.min(...busy.map(claimOf)));
   deal(busy, free());

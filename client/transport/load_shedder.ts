@@ -1,7 +1,8 @@
 /**
  * Decides which calls of a line (`line.ts`) are refused, unsent, when more calls arrive than the
  * store can serve. Only calls with a fixed timeout, which is their own `timeoutMs` (`timeout.ts`),
- * are refused.
+ * are refused. The other calls are _patient_: they have the client's timeout, which starts again
+ * whenever the store answers a call ahead of them.
  *
  * A waiting call is refused if it has less than two round trips left. Such a call proves that the
  * line is too long for its timeout, so the line then counts as overloaded, and is kept short until
