@@ -19,7 +19,8 @@ export type OperationResult =
   & {
     /**
      * Set if the command defers its reads. `previous`, or `entries`, `count` and `more`, are then
-     * empty, and the client's node gets them by running this query.
+     * empty, and the client's node gets them by running this query. So only that node reads the
+     * entries, instead of every replica, and the entries can have any size.
      */
     readonly deferred?: RangeQuery | undefined;
   };
@@ -38,7 +39,10 @@ export interface ErrorResult {
   readonly advice?: string | undefined;
   /** Has `otherKey` whether or not the caller may read that key. */
   readonly violation?: IndexViolation | undefined;
-  /** Set by the service, or by a final `refuse`, if the write's session keeps this error. */
+  /**
+   * True if the write's session keeps this error, so that every attempt of the write gets the same
+   * error. The service sets it, and so does the command `refuse` with `isFinal`.
+   */
   readonly isStored?: boolean | undefined;
   /** See {@linkcode ForeignKeyError.position}. */
   readonly foreignPosition?: number | undefined;

@@ -17,7 +17,9 @@ import { DATE_TYPE, preferredOf, SortableValue } from "./sortable_value.ts";
 
 /** The message `FieldTotal` of `proto/kvstore.proto`, as the store and the client have it. */
 export interface FieldTotalMessage {
+  /** The exact sum is `integerSum` plus `otherSum`. */
   readonly integerSum: string;
+  /** Set unless all numbers are integers. */
   readonly otherSum?: string | undefined;
   readonly min?: string | undefined;
   readonly max?: string | undefined;
@@ -153,6 +155,7 @@ export class FieldTotal {
       const places = decimal ? placesOf(decimal) : 0;
       this.#decimalPlaces = Math.max(this.#decimalPlaces, places, 0);
     }
+    // `number` is NaN if no number can stand for the value, as for a bigint with many digits.
     if (Number.isNaN(number)) this.#sum.addText(text ?? String(value));
     else this.#sum.add(number);
   }
@@ -186,6 +189,7 @@ function extremeOf(
       value: value.value,
     };
   }
+  // Between equal values, such as `5` and `5n`, the order of the records must not decide.
   if (distance === 0) old!.value = preferredOf(old!.value, value.value);
   return old!;
 }

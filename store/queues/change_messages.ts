@@ -1,7 +1,8 @@
 /**
  * Chooses the messages that a request cancels, promotes, drops, retries or clears: one message, or
  * one page of the messages that existed when the client began. `ChangeMessagesRequest` in
- * `proto/kvstore.proto` explains these actions, and `messages.ts` the states of a message.
+ * `proto/kvstore.proto` explains these actions, and `messages.ts` the states of a message. A
+ * message's _head_ is its small, changing part, which stays in memory (`head.ts`).
  *
  * @module
  */
@@ -74,6 +75,8 @@ function chooseById(
   { action, id }: ChangeMessagesRequest,
   { queue, messages }: { queue: QueueIndex; messages: Changes },
 ): Choice {
+  // Two messages can have one id: a running message, and its "rerun", which waits for the running
+  // message to end. The id then means the rerun.
   const head = queue.rerunOf(id) ?? queue.find(id);
   if (head === undefined) return { heads: [] };
   if (action === "clear") return { heads: [head] };

@@ -1,7 +1,21 @@
 /**
  * Packs the ranks and versions of a batch (`scan_batches.ts`) into the typed arrays that a node
- * remembers, and reads the ranks back. A "row" is one record of the batch, and `Span` in
- * `../batch_cache.ts` explains cuts.
+ * remembers, and reads the ranks back. A _batch_ has the fields that a scan has tested, for records
+ * that follow each other in the scan's order. A later scan then needn't read these records from the
+ * disk. A "row" is one record of the batch, in the order of the scan.
+ *
+ * A _cut_ is a text that separates the lower ranks from all equal or higher ranks. A batch reaches
+ * from the cut `from`, just before its first row, to the cut `to`, just after its last row.
+ *
+ * The ranks are joined into one text, without their common prefix. `rankEnds` counts the characters
+ * of that text, not the bytes of its UTF-8 in `ranks`:
+ *
+ * ```text
+ *   user/ann, user/bo   ─▶   prefix "user/"   ranks "annbo"   rankEnds 3, 5
+ * ```
+ *
+ * `positions` has the position of each record's version on disk. In a scan of an index, `hashes`
+ * has the hash of each record's key.
  *
  * @module
  */
@@ -31,7 +45,9 @@ export function packed(
   { fields, revision, reverse }: Contents & { reverse: boolean },
 ): CachedBatch {
   const { length } = records, first = ranks[0]!, last = ranks.at(-1)!;
+  // The cut before a rank is the cut after that rank in the opposite direction.
   const from = cutAfter(first, !reverse), to = cutAfter(last, reverse);
+  // The ranks are sorted, so a prefix of the first and the last rank is a prefix of all ranks.
   let shared = 0;
   while (shared < first.length && first[shared] === last[shared]) shared++;
   const rankEnds = new Uint32Array(length);
@@ -46,6 +62,7 @@ export function packed(
     positions,
     hashes: new Int32Array(hashes),
   };
+  // An estimate of the batch's memory, which counts against the limit of the cache.
   const bytes = Object.values(arrays).reduce(
     (sum, { byteLength }) => sum + ARRAY_BYTES + byteLength,
     4 * ARRAY_BYTES + 3 * (from.length + to.length) + bytesOfColumns(fields),

@@ -145,6 +145,7 @@ export class EventHistory {
     timer?: StepTimer,
   ): boolean | Range {
     if (fromRevision >= this.#state.compactRevision) return true;
+    // `watchableRevision` is the revision of the last compaction that wasn't automatic.
     if (fromRevision < this.#state.watchableRevision) return false;
     const { revision, rest } = this.#keyHistory.lastChange(unsearched, {
       after: fromRevision,
@@ -155,7 +156,8 @@ export class EventHistory {
     });
     if (revision > fromRevision) return false;
     if (rest !== null) return rest;
-    // The summary of removed deletes is approximate, and may blame a key for the delete of its
+    // A compaction removes deleted keys from the index, and keeps only a summary of their deletes:
+    // `removedDeletes`. That summary is approximate, and may blame a key for the delete of its
     // neighbor. For a single key, the index is exact: if the key existed at the compact revision
     // and hadn't changed since `fromRevision`, it wasn't deleted in between.
     const only = isOneKey(range)
@@ -286,6 +288,7 @@ export class EventHistory {
       previousPosition,
       previous,
     };
+    // The row of a delete uses `createRevision` to say that a TTL or a lease has run out.
     const isExpired = !put && createRevision === EXPIRED;
     return isExpired ? { ...event, isExpired } : event;
   }
