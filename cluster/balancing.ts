@@ -256,6 +256,11 @@ export class Balancing {
     return this.#main.ticks - confirmedTick <= REPORT_TICKS_MAX;
   }
 
+  /**
+   * Adds to the downtimes of the members that are down. Every node does so, or the downtimes would
+   * begin anew with each election. Time without a leader doesn't count, because this node may then
+   * be cut off, and would take running members for dead.
+   */
   #noteDown(): void {
     const { addresses, settings } = this.#options;
     const { appliedConfiguration, leader } = this.#main;

@@ -34,7 +34,10 @@ export interface PlainFile {
 /** All writes to the file must pass this object. */
 export class PageWriter {
   readonly #file: PlainFile;
-  /** The file's first page, which has the salt, as far as the file reaches. */
+  /**
+   * The file's first page, as far as the file reaches. It begins with the segment's salt: random
+   * bytes that are replaced whenever the segment is reused (`journal_salt.ts`).
+   */
   readonly #first = new Uint8Array(BLOCK_BYTES);
   /** The page in which the last append has ended, up to `#appendEnd`. */
   readonly #last = new Uint8Array(BLOCK_BYTES);

@@ -59,6 +59,10 @@ export class PendingReads {
   #size = 0;
   #dueTick = Infinity;
 
+  /**
+   * The ids of rounds begin after `firstId`, which must differ after a restart. Otherwise, a late
+   * response to the earlier process could confirm a read.
+   */
   constructor(options: { budget: Budget; firstId: number }) {
     this.#budget = options.budget;
     this.#lastId = options.firstId;
