@@ -57,9 +57,11 @@ export function assembleParts(rows: Rows, options: StoreOptions): StoreParts {
   const { timer } = rows.pages;
   const stepBudget = new StepBudget(timer);
   const digest = new Digest(state.hash);
+  // The default rules. For each log entry, `Store` overwrites this object with the entry's rules.
   const rules = rulesOf(null);
   const base = { rows, limits, state, stepBudget, digest, rules };
   const budget = new CommandBudget(base);
+  // Loads what the loader hasn't read yet, without a pause.
   while (loader.step(rows));
 
   const shardBase = (state.shard ?? initialShard)?.range.base;
@@ -91,6 +93,7 @@ export function assembleParts(rows: Rows, options: StoreOptions): StoreParts {
     options.messageObserver,
   );
   const kinds = kindsOf({ ...parts, keys, queues, visible, closedTenants });
+  // Readers get `visible` in place of `mvcc`, which would show the changes of a paused command.
   const forReaders = { ...versions, mvcc: visible };
   const keyHistory = new KeyHistory(forReaders);
   return {

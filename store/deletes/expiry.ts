@@ -117,6 +117,9 @@ export class Expiry {
   /** Call when a log entry has set the clocks. `lastTimeMs` is the previous entry's log time. */
   *beginEntry(lastTimeMs: number): Steps<void> {
     const { expired, state, limits } = this.#store;
+    // `untilMs` hasn't advanced yet, so these are the keys that earlier entries have left. During
+    // such a backlog, an entry does only the work that writes with a TTL have incurred, the "debt"
+    // (`addDebt`). A debt of null means that there is no backlog, and the entry gets a whole batch.
     const hasExpired = expired.exist;
     const debt = hasExpired ? state.expiryDebt : null;
     state.expiryDebt = debt === null ? null : 0;
@@ -126,6 +129,7 @@ export class Expiry {
     );
     this.#workLeft = debt ?? limits.expiryBatchWork;
     if (this.#isPaused || state.restore?.isLoading) return;
+    // A lease that was already due in the previous entry is a backlog, and waits for `expire`.
     if ((this.#dueLease?.deadlineMs ?? 0) > lastTimeMs) {
       yield* this.#endDueLeases();
     }
@@ -171,6 +175,9 @@ export class Expiry {
   /**
    * Deletes the expired keys that a command uses. Returns its result if it must not run now. A
    * query skips expired records, so these records are only deleted `withQueries`.
+   *
+   * After `POSTPONED`, the command's node proposes the command again. After `AWAITS_EXPIRY`, the
+   * node first waits until the backlog is deleted.
    */
   *deleteUsedBy(
     footprint: Footprint,
@@ -340,12 +347,14 @@ export class Expiry {
     const { mvcc, keys, indexUpkeep, visible } = this.#store;
     const costs = { indexUpkeep, budget: allowance };
     const revision = mvcc.revision + 1;
+    // Reads may see all changes so far, but none of the new revision while its deletes go on.
     visible.markComplete();
     for (const record of found) {
       if (keys.stepBudget.meter(WORK.visit)) yield;
       if (allowance.isExceeded) return false;
       if (record === null) continue;
       if (this.#isPaused) return false;
+      // The bytes of the first key don't count (`isKeyFree`), so that any single record fits.
       const isFirst = mvcc.revision < revision;
       const oldParsed = yield* reserveDelete(record, costs, {
         isKeyFree: isFirst,

@@ -71,6 +71,7 @@ export class CheckedRecords {
     const version = versionOfKind(kind);
     // A record of a newer release is invalid, so no read disagrees with its entries.
     if (version > upgrades) return Infinity;
+    // A kind is "harmless" if the client adds nothing in its gaps that changes an entry.
     if (hasGaps(kind) && !harmlessKinds.includes(kind)) return this.revision;
     if (version === upgrades) return Infinity;
     return Math.max(this.revision, this.#markRevision ??= this.#readMark());
@@ -96,6 +97,8 @@ export class CheckedRecords {
     const mark = value && decodeMark(value);
     const { upgrades, needsProof } = this.#check;
     if (mark?.upgrades !== upgrades) return 0;
+    // A mark is "proved" if the upgrades alone have shown that the records agree with the index, so
+    // that the mark holds for every schema. A client with `needsProof` trusts no other mark.
     return mark.isProved || !needsProof ? mark.revision : 0;
   }
 }

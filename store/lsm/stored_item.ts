@@ -1,5 +1,8 @@
 /**
- * Encodes and reads an _item_, the versions of one key (`layer.ts`), in a leaf of a run (`run.ts`).
+ * Encodes and reads the items of the key index on disk. That index is an LSM tree, whose layers on
+ * disk are B-trees, called _runs_ (`run.ts`). An _item_ is the versions of one key in one layer
+ * (`layer.ts`), and is stored in a leaf of the run.
+ *
  * An item begins with its flags and its newest version. An item with a history goes on with its
  * other versions, and then with the references to its _overflow pages_, which have the older
  * versions of a long history.
@@ -23,7 +26,10 @@ import {
 import type { PageBatch, PageFile } from "./page_file.ts";
 import { isPut, readVersion, writeVersion } from "./version.ts";
 
-/** A flag next to `EXISTS` and `EXISTED`. */
+/**
+ * The flag of an item with several versions. The other two flags are `EXISTS`, if the newest
+ * version is a put, and `EXISTED`, if the key exists according to the older layers.
+ */
 const HAS_HISTORY = 4;
 
 /** The contents of an item that a merge writes. `versions` isn't empty. */
@@ -86,6 +92,8 @@ export function isSelected(
   options: IteratorOptions,
 ): boolean {
   const flags = item.varint();
+  // An item is "effective" if its key exists or existed. The varint after the flags is the revision
+  // of the newest version.
   return (options.withPresent && isEffective(flags)) ||
     item.varint() >= options.changedFrom;
 }
@@ -155,6 +163,8 @@ export class StoredItem implements Item {
     if (!isNewEnough(this.newest)) return;
     const { versions, overflows } = this.list();
     for (let at = overflows.length - 1; at >= 0; at--) {
+      // The revision of the version that follows the page. All versions in the page are older,
+      // unless the key has changed twice in that revision.
       const nextRevision = overflows[at - 1]?.oldestRevision ??
         versions.at(-1)!.modRevision;
       if (nextRevision <= revision) continue;

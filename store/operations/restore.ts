@@ -1,5 +1,6 @@
 /**
- * `restore` loads a part of a backup. `store/restore/restore.ts` describes its steps.
+ * The command `restore` carries one step of loading a backup, such as `begin`, `load` or `commit`.
+ * `store/restore/restore.ts` describes these steps, and checks their contents when it applies them.
  *
  * @module
  */
@@ -15,6 +16,7 @@ export const RESTORE: CommandDefinition<Restore, "done"> = {
     type: "administer",
     action: "restore a backup",
     grows: step.type !== "cancel",
+    // The leader refuses such a step while a node is close to the limit of its disk or memory.
     needsHeadroom: "needsHeadroom" in step && step.needsHeadroom === true,
     loadsMessages: step.type === "load" && step.messages.length > 0,
   }),
@@ -24,6 +26,7 @@ export const RESTORE: CommandDefinition<Restore, "done"> = {
     const wasLoading = restore.isLoading;
     const result = yield* restore.apply(step, at.timeMs);
     if (wasLoading && !restore.isLoading) {
+      // The restore has ended. Tell each kind of state, such as indexes and queues (`../kinds.ts`).
       trimming.restored();
       for (const kind of kinds) yield* kind.restored() ?? [];
     }

@@ -8,8 +8,10 @@
  *   otherwise                                          UNDO_REFUSED
  * ```
  *
- * The store decides, and not the node that has read the history. Otherwise, the retry of an undo
- * that was applied could report a refusal.
+ * A node first reads the history (`service/grpc/history.ts`), and puts the keys of the write into
+ * the command, each with its value and lease from before the write. A key without a value didn't
+ * exist then. But the store decides between the three cases, and not that node. Otherwise, the
+ * retry of an undo that was applied could report a refusal.
  *
  * Half a transaction is a state that no program has ever written, so an undo is one command. The
  * price: the earlier values must fit into one transaction, and an undo doesn't notice a key that
@@ -44,6 +46,7 @@ export function defineUndo(
     result: "transact",
     check(undo, limits) {
       checkRevision(undo.revision);
+      // An empty store has the revision 1, so the first write has the revision 2.
       if (undo.revision < 2) {
         const text = `No write has the revision ${undo.revision}`;
         throw new DkvError("REVISION_INVALID", text);
@@ -60,6 +63,8 @@ export function defineUndo(
       if (!Array.isArray(writes)) return writes;
       const work = transact.apply(transactionOf(writes), context);
       const result = isSteps(work) ? yield* work : work;
+      // An erased tenant may be "closed" to new keys. An undo that brings its keys back can open it
+      // again (`../deletes/closed_tenants.ts`).
       yield* closedTenants.reopenRestored(context.footprint, revision + 1);
       // The session of the client would keep thousands of results that nobody needs.
       return result.type === "transact" ? { ...result, results: [] } : result;

@@ -8,6 +8,12 @@
  *   removed
  * ```
  *
+ * A message has three parts. Its _head_ stays in memory (`head.ts`), its _body_ has the value, and
+ * its _note_ has the result and the progress. In the head of a completed message, `dueAtMs` is the
+ * time of the completion, and `keptUntilMs` is 0 in the second stage. `isResultOnly` marks the
+ * first stage without `keep`. `idFollowsKeep` means that the sender has chosen the id, but nobody
+ * has chosen `keepIdMs`, the time for which the id stays in use after the completion.
+ *
  * A message skips the first stage if it has no result and its queue has no `keep`. It skips the
  * second stage if the store has chosen its id, or if its `keepIdMs` has passed. With `keep`, there
  * is a second stage only if somebody has chosen a `keepIdMs`. So most messages are removed at once.
@@ -185,8 +191,9 @@ export class KeptMessages {
 
   /**
    * Discards the oldest results of a queue or a declaration, as far as they are beyond the limits,
-   * and returns the queues that had them. One call discards at most a full pool, because a new
-   * declaration may find a full pool for each tenant.
+   * and returns the queues that had them. The results that share these limits are a _pool_
+   * (`result_pools.ts`). One call discards at most a full pool, because a new declaration may find
+   * a full pool for each tenant.
    */
   *trimResults(queue: QueueIndex): Steps<Set<QueueIndex>> {
     const { heads } = this.#index;

@@ -1,8 +1,14 @@
 /**
- * The heads (`head.ts`) of all messages of a store, in memory: the index of each queue, and the
- * timers that span all queues. A replica builds them from its disk when it starts
- * (`store_loader.ts`). Afterwards only `MessageIndex` changes them, which also writes each change
- * to the disk.
+ * The heads of all messages of a store. A _head_ (`head.ts`) is the small, changing part of a
+ * message that stays in memory, such as its state and its due time. The _body_, with the payload,
+ * and the _note_, with what handlers have reported, stay on disk.
+ *
+ * This module _files_ each head: it adds the head to the sorted sets and the counts that the head's
+ * fields call for, in the index of its queue (`queue_index.ts`) and in the timers of all queues. A
+ * head is _unfiled_ before its fields change, because the sorted sets couldn't find it afterwards.
+ *
+ * A replica builds the heads from its disk when it starts (`store_loader.ts`). Afterwards only
+ * `MessageIndex` changes them, which also writes each change to the disk.
  *
  * @module
  */
@@ -41,7 +47,10 @@ export interface MessageTotals {
   bytes: number;
 }
 
-/** The Unix time at which a queue that is held back must hand out messages again. */
+/**
+ * The Unix time at which a queue must try again to hand out messages, for example because its rate
+ * limit has held them back until then.
+ */
 interface Wake {
   readonly atMs: number;
   readonly queue: QueueIndex;
@@ -66,10 +75,14 @@ export type HeadReader =
 
 export class MessageHeads {
   readonly totals: MessageTotals = { unfinished: 0, completed: 0, bytes: 0 };
+  /** For each declaration, the queues of the tenants that wait for its listeners. */
   readonly lines = new TenantLines();
+  /** For each declaration, the sums over its tenants' queues. These aren't Raft groups. */
   readonly groups = new QueueGroups();
+  /** Counts the results of completed jobs that quotas ignore (`kept_messages.ts`). */
   readonly exemptResults = new ExemptResults();
   readonly #queues = new SegmentedMap<string, QueueIndex>();
+  /** For each declaration, the results of all its tenants, which share one limit. */
   readonly #sharedResults = new SharedResultPools();
   readonly #names = newSortedSet<Key>(compareTexts);
   /** The delayed and the completed messages, by the Unix time of their next change. */
@@ -80,7 +93,7 @@ export class MessageHeads {
   /** The items of `#wakes`, by the name of their queue. */
   readonly #wakeOf = new SegmentedMap<Key, Wake>();
 
-  /** The index of a queue; undefined unless the queue is open. */
+  /** The index of a queue; undefined if the store has no such queue. */
   queue(name: Key): QueueIndex | undefined {
     return this.#queues.get(name);
   }
@@ -168,6 +181,8 @@ export class MessageHeads {
   /** Changes fields of a message, other than its number, queue and id, and sorts it in again. */
   change(head: Head, change: Partial<Head>, sizes: PartSizes): void {
     const queue = this.#queueOf(head);
+    // A "rerun" is blocked behind the running message with the same id. So the queue has a second
+    // map of ids for reruns, and a change of `isRerun` moves the message to the other map.
     const { isRerun = head.isRerun } = change;
     const changesRole = isRerun !== head.isRerun;
     if (changesRole) queue.removeId(head);

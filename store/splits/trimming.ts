@@ -58,6 +58,9 @@ export class Trimming {
    * Makes the next step. Does nothing if the shard has split again since the leader proposed the
    * step, because a step clears `handover`, which tells the replicas to create the new shard, and
    * that shard may not exist yet.
+   *
+   * @param shardsMin The shard's `shardsMin` when the leader proposed the step. Each split of the
+   *   shard raises that number, so a difference reveals a later split.
    */
   *advance(shardsMin: number): Steps<void> {
     const { state, digest, mvcc, ownership } = this.#store;
