@@ -97,6 +97,7 @@ export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
       isWarning: true as const,
       text: `${warned.nodeId}: ${warned.warning}`,
     };
+  // Without a login, a node reports only its role and its health.
   if (isLimited(view)) {
     if (warning !== undefined) return warning;
     const acceptsWrites = statuses.some(isWritable);
@@ -195,7 +196,8 @@ function survivalOf(
     return { acceptsWrites, text, ...isFinal && { mayStopNode: true } };
   }
   const more = problems === "" ? "" : `; ${problems}`;
-  // A lost disk couldn't be replaced, and even a node that only restarts may need a copy.
+  // These nodes lack the disk space to copy their largest replica for another node. So a lost disk
+  // couldn't be replaced, and even a node that only restarts may need such a copy.
   const cramped = new Set(
     statuses.flatMap((status) => status.nodesWithoutCopyRoom),
   );
@@ -310,7 +312,8 @@ function conditionOf(
   const isBehind = isKnown && own?.notReady !== "" &&
     view.lastIndex - index > LAG_MAX;
   const percent = Math.floor(100 * index / view.lastIndex);
-  // A learner isn't meant to vote.
+  // `shortfall` says why the member's replica of `default` doesn't help the cluster to survive a
+  // failure, such as `catching up`. `not voting` is no problem for a learner.
   const reported = isVoter || shortfall !== "not voting" ? shortfall : "";
   if (isBehind) return { ...condition, problem: `catching up, ${percent} %` };
   if (own === undefined || isWritable(own)) {

@@ -2,6 +2,11 @@
  * Converts JavaScript values to the bytes of Deno KV and back, with `node:v8`, so that Deno 2.9.3
  * and Node read each other's values.
  *
+ * A _host object_ is an object that V8 leaves to its runtime to serialize, such as a
+ * `DOMException`. `node:v8` can't write Deno's tag for host objects. So this module serializes a
+ * wrapper in place of each host object, and `withHostTags` then replaces the bytes of the wrapper
+ * by that tag (`host_objects.ts`).
+ *
  * @module
  */
 

@@ -2,12 +2,17 @@
  * Decides when the handlers of a listener for all tenants start. Such a listener has a session for
  * each shard. A _credit_ is one unit of its `concurrency`.
  *
+ * A shard's _share_ (`shard_share.ts`) has the credits of that shard, and knows whether the shard
+ * has a backlog of jobs, or is _silent_ because it doesn't answer. The option `prefetch` lets the
+ * listener hold further messages beyond its `concurrency`.
+ *
  * Without `prefetch`, the pool divides its credits among the shards (`credits.ts`). It never waits
  * for a shard to give up a credit, because that shard may be down. If a job then arrives without a
  * free handler, the pool gives the job back at once. With `prefetch`, each shard has all credits.
  *
  * A job _waits for the store_ while it is _stalled_, because a call of its handler has had no
- * answer for a second, or while it is _refused_, and waits for its next run. Such a job has no
+ * answer for a second, or while it is _refused_: its handler has failed through no fault of its
+ * own, as when the store has refused one of its calls, and will run again. Such a job has no
  * credit, so one tenant's trouble doesn't stop the other tenants (`job_state.ts`). When a stalled
  * job gets its answer, the job goes on at once, even above `concurrency`. If it waited for a
  * credit, the jobs with all credits could wait for ever for a lock or a connection that the stalled
@@ -138,8 +143,9 @@ export class SharedPool extends HandlerPool {
   }
 
   /**
-   * The list whose first message starts next. Refused jobs take turns with new jobs, or slow
-   * handlers that are refused again and again would keep all credits.
+   * The list whose first message starts next: a session's `waiting`, with new jobs, or its
+   * `retries`, with refused jobs whose pause is over. Refused jobs take turns with new jobs, or
+   * slow handlers that are refused again and again would keep all credits.
    */
   #nextLine(nowMs: number): HeldJob[] | undefined {
     const retries = this.#firstLine("retries", nowMs);
@@ -150,6 +156,8 @@ export class SharedPool extends HandlerPool {
     }
     const waiting = this.#firstLine("waiting", nowMs);
     if (waiting || !retries) return waiting;
+    // It is the turn of a new job, but none has arrived. If a shard has a backlog, the credit stays
+    // free for a job of that shard.
     const hasBacklog = [...this.sessions].some((session) =>
       this.#shareOf(session).wanted > 0 && this.#mayStart(session, nowMs)
     );

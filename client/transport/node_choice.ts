@@ -14,6 +14,15 @@
  * request to it has failed since. The status of nodes that aren't serving is queried every two
  * seconds.
  *
+ * An _endpoint_ (`endpoint.ts`) is what the client knows of one node. After one node has gone
+ * silent, the other nodes are _in doubt_: their connections may be dead, too, until they answer a
+ * status query. A node _has data_ if it is serving, isn't in doubt, and has a replica of the
+ * database. A node without a replica would pass each read on to another node.
+ *
+ * In a Cloudflare Worker, a search belongs to the request that has started it, and would silently
+ * end with that request. `keepRequestAlive` and `SHARED_WORK_MS_MAX` (`worker_requests.ts`) deal
+ * with that, and have no effect in other runtimes.
+ *
  * @module
  */
 
@@ -78,7 +87,7 @@ const OUTNUMBERED_ROUNDS_MAX = 7;
 /** Which nodes may get a read. */
 export interface ReadRouting {
   readonly allowStale: boolean;
-  /** For a stale read of several calls. */
+  /** Keeps the calls of one stale read, such as the pages of a list, at the same node. */
   readonly affinity?: NodeAffinity | undefined;
 }
 
@@ -105,7 +114,9 @@ export class NodeChoice {
 
   readonly sharding: KnownLayout = new KnownLayout();
   readonly connections: Connections;
+  /** The id of the client's database, which later calls carry. Empty until a node has told it. */
   readonly pin: DatabasePin;
+  /** The newest index that the client has seen of each Raft log, which its writes must state. */
   readonly positions: LogPositions;
 
   constructor(
@@ -175,8 +186,9 @@ export class NodeChoice {
 
   /**
    * True if a parallel get, at the current node and with `reader` as its witness, is faster than an
-   * ordinary get at `reader`. For that, the current node must be near, and must be the leader; a
-   * node that offers to be a witness is not.
+   * ordinary get at `reader`. A _parallel get_ asks the leader for the value, and at the same time
+   * asks a follower, the _witness_, to confirm who leads (`parallel_get.ts`). So the current node
+   * must be near, and must be the leader. Only followers offer to be a witness (`isWitness`).
    */
   prefersParallel(reader: Endpoint): boolean {
     const leader = this.#current;
