@@ -47,6 +47,8 @@ export async function awaitSplitCounts(
       (sum, id) => sum + (contentsOf(id).countedWidth ?? INITIAL_WIDTH),
       0,
     );
+    // Each cut has added one group to the groups with which the database was created. A shard
+    // without a majority has no leader that could report new counts, so waiting wouldn't help.
     return width !== (groups.length - cuts.length) * INITIAL_WIDTH &&
       !groups.some((id) => healthOf(catalogue().group(id)!).lacksMajority);
   };

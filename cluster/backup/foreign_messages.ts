@@ -44,6 +44,7 @@ export function rowOfMessage(
       queue,
       id,
       state,
+      // Messages that are otherwise equal sort by these two numbers: in the order of the backup.
       turn: number,
       arrival: number,
       dueAtMs: inRange(message.dueAtMs),

@@ -96,6 +96,7 @@ export class VersionTable {
    */
   #previousBlock: Block | null = null;
   readonly #cached: CachedValues | undefined;
+  /** Frees the SQLite pages that removals leave half empty. */
   readonly #packer: PagePacker;
   readonly #timer: StepTimer | undefined;
 
@@ -198,6 +199,8 @@ export class VersionTable {
   /**
    * Reads a value that wasn't cached. While the cache has room, it gets the whole block, which has
    * been read and verified anyway. Without room, it gets only the value, by the method `ifFull`.
+   * `add` caches the value at once. `offer` caches the value only if it was offered a short time
+   * ago, too, so that one scan of a large range doesn't push all useful values out of the cache.
    */
   #load(position: number, ifFull: "add" | "offer"): Uint8Array {
     const isBuffered = position >= (this.#buffer[0]?.position ?? Infinity);

@@ -50,7 +50,10 @@ export interface DiskFigures extends DiskSpace {
   readonly logBytes: number;
 }
 
-/** The state of a node that has data, at the moment at which its metrics are read. */
+/**
+ * The state of a node that has data, at the moment at which its metrics are read. The inherited
+ * field `main` is the node's replica of `default`, and `others` has its other running replicas.
+ */
 export interface NodeFigures extends DatabaseFigures {
   readonly isReady: boolean;
   isConnected(nodeId: string): boolean;
