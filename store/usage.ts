@@ -49,7 +49,12 @@ export class Usage {
     this.#shardKeySizes = new ShardKeySizes(store);
   }
 
-  /** The counts without foreign state. They include the finished steps of a paused command. */
+  /**
+   * The counts without foreign state. They include the finished steps of a paused command.
+   *
+   * The _width_ of a shard is the number of hashes in its range, which only a split reduces. After
+   * a split, `countedWidth` tells which range the counts cover, or is 0 while they aren't exact.
+   */
   get contents(): Contents {
     this.#followSplits();
     const { census } = this.#store.index;
@@ -117,7 +122,7 @@ export class Usage {
     return this.#store.mvcc.historyBytes;
   }
 
-  /** About how much memory the heads of messages take. */
+  /** About how much memory the messages of queues take. Only their _heads_ stay in memory. */
   get headBytes(): number {
     return this.#store.messageIndex.heads.totals.bytes;
   }

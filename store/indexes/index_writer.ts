@@ -1,7 +1,16 @@
 /**
  * Puts and deletes the keys of secondary indexes (`layout.ts`). Unlike `Keys` (`store/keys.ts`), it
  * makes no events for watchers: nobody can watch these keys, and they have neither leases nor
- * deadlines.
+ * deadlines. There are two kinds of these keys:
+ *
+ * - An _entry_ has no value, and can be derived from its record. So it exists only in the key
+ *   index, and has no row. The same is true of the key that notes a doubt (`doubts.ts`).
+ * - The other keys have rows, like the keys of clients. Examples are the definition of an index,
+ *   and a _flaw_: a note that some records of a tenant violate an index for all tenants
+ *   (`flaws.ts`).
+ *
+ * A variable `record` here is a key's version in the key index, and not a JSON record. Each change
+ * reports its own work with `spend`, so the loops call `meter(0)` only to ask whether to pause.
  *
  * @module
  */

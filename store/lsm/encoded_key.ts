@@ -112,8 +112,9 @@ let latest = new EncodedKey();
 let previous = new EncodedKey();
 
 /**
- * The bytes of a key, which must not be `NO_END`. The function reuses two buffers, so only its last
- * two results are valid.
+ * The bytes of a key. The function reuses two buffers, so only its last two results are valid.
+ * The key must not be `NO_END` (`store/range.ts`), the bound after all keys: its one character,
+ * U+0100, would become the byte 0.
  */
 export function encoded(key: Key): EncodedKey {
   if (key === latest.key) return latest;

@@ -17,13 +17,13 @@ export interface LogState {
   readonly end: number;
 }
 
-/** A page of a log is as large as this many leaves, unless a commit ends it early. */
+/** A page of a log is as large as this many leaves of a tree, unless a commit ends it early. */
 const PAGE_LEAVES = 8;
 const IDS_PER_LOG = 2 ** 48;
 
 /**
  * A new log. The logs of a file are numbered from 1. Their pages have negative ids, so that the
- * pages of runs come last in their table, where SQLite inserts fastest.
+ * pages of the trees' B-trees (`run.ts`) come last in their table, where SQLite inserts fastest.
  */
 export function emptyLog(number: number): LogState {
   return { first: -number * IDS_PER_LOG, end: -number * IDS_PER_LOG };
@@ -43,6 +43,7 @@ export class PageLog implements LogState {
   }
 
   endRecord(): void {
+    // Makes the next commit save the key index, even if this record doesn't fill a page.
     this.#file.changed();
     const bytesMax = PAGE_LEAVES * this.#file.sizes.leafBytes;
     if (this.writer.length >= bytesMax) this.#writePage();

@@ -59,6 +59,8 @@ export function* query(
 ): Steps<ResultOf<"transact">> {
   const snapshot = new SnapshotQuery(options);
   const result = yield* operationOf(request).query!(request, snapshot);
+  // With `isSnapshot`, the client will make further reads at this revision. It passes
+  // `hiddenUntilMs` to these reads, so that they leave out the same expired keys.
   const { hiddenUntilMs } = options.view;
   const isNeeded = request.isSnapshot && hiddenUntilMs !== undefined;
   return (isNeeded ? { ...result, hiddenUntilMs } : result) as ResultOf<
@@ -84,6 +86,7 @@ class SnapshotQuery implements Query {
   }
 
   *isTrue(compare: Compare): Steps<boolean> {
+    // Such a comparison holds if a query of an index would still return the same records.
     if (compare.queried !== undefined) {
       const { view } = this.#options;
       return yield* isUnchanged(compare.queried, view, this.#meter);

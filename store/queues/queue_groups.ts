@@ -128,7 +128,10 @@ export class QueueGroups {
   readonly #changed = new Set<QueueIndex>();
   /** True if a declaration has come or gone, so that all queues must be counted again. */
   #isOutdated = false;
-  /** The width of the shard's range in the last step; 0 if the shard had no foreign state. */
+  /**
+   * The number of hashes in the shard's range in the last step; 0 if the shard had no foreign
+   * state. A split changes this number, and may make any queue foreign, so all are counted again.
+   */
   #width = 0;
 
   /** Undefined unless the path is a declaration that exists. */

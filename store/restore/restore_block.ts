@@ -65,6 +65,7 @@ function verifyBlock(
   const row = new VersionCursor(position, meta);
   const end = position + BLOCK_VERSIONS_MAX;
   let last = position - 1;
+  // By default, `next` skips a version with a negative position, which must be refused instead.
   while (row.next(-Infinity)) {
     if (row.position <= last || row.position >= end || !isValid(row)) {
       throw malformedRestore(
@@ -74,6 +75,7 @@ function verifyBlock(
     last = row.position;
     visit(row);
   }
+  // `row.last` is the position that the block's meta states for its last version.
   const valueBytes = row.valueStart + row.valueBytes;
   if (last < position || last !== row.last || valueBytes !== values.length) {
     throw malformedRestore("the versions of a block don't match its size");
@@ -84,6 +86,8 @@ function verifyBlock(
 function isValid(row: VersionView): boolean {
   const { keyBytes, revision, createRevision, version, valueBytes } = row;
   if (keyBytes === 0 || valueBytes < 0 || version < 0) return false;
+  // Version 0 is a delete. Its `createRevision` needn't be 0: there, the store marks the deletes
+  // that a TTL or a lease has caused (`store/rows.ts`).
   if (version === 0) {
     return valueBytes === 0 && row.lease === 0n &&
       createRevision >= 0 && createRevision <= revision;

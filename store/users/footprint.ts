@@ -72,7 +72,8 @@ export type Access =
     /**
      * The most that a new message, schedule, listener, result or progress writes; 0 if the request
      * adds none. Besides that, a change writes only small rows: for its queue, for its listener,
-     * and for each message that it moves. Copies of stored keys come on top.
+     * and for each message that it moves. Data that the store copies from what it already has,
+     * such as the value of a schedule that runs, comes on top.
      */
     readonly addedBytes: number;
     /** What the addition counts as in a quota of keys; absent for nothing. */
@@ -130,7 +131,7 @@ export type Access =
     readonly grows?: boolean;
     /** True if the action must stop before it fills a disk or the memory of any node. */
     readonly needsHeadroom?: boolean;
-    /** True if such an action also takes memory, for the heads of messages. */
+    /** True if such an action also takes memory: a part of each queued message stays there. */
     readonly loadsMessages?: boolean;
   };
 
