@@ -5,6 +5,7 @@
  *
  * Only log entries change the state. So a lease or a key doesn't expire when its time has come, but
  * when an entry with a later time is applied. If no client writes, the leader appends that entry.
+ * It is a _stamp_: an entry without commands, which has only the times and the cluster version.
  *
  * @module
  */
@@ -125,6 +126,7 @@ export class LeaderDuties {
     // Until this leader has committed an entry, its store may lack entries of earlier leaders.
     if (!core.canPropose || !core.hasCommittedInTerm) return;
     this.#identifyCluster();
+    // `detectStep` is true after a jump of the wall time. The log must show when that happened.
     if (this.#isLogTimeDue || clock.detectStep()) batcher.appendStamp();
     if (clock.hasExpired()) this.#expireKeys();
     planner.tick();
@@ -181,6 +183,7 @@ export class LeaderDuties {
     if (store().state.appliedTerm === core.term) {
       this.#knowsHoldsAtMs ??= timeMs + holds.learningMs;
     }
+    // Holds give way while a tight disk or quota needs the compaction.
     if (holds.areOverridden) return Infinity;
     return timeMs >= (this.#knowsHoldsAtMs ?? Infinity)
       ? holds.oldest?.revision ?? Infinity

@@ -14,6 +14,16 @@
  * committed. So an election delays a write instead of making it fail, and no write is applied
  * twice.
  *
+ * The store may also answer with a _provisional_ result: the command had no effect, and this node
+ * must propose it again (`store/budgets/command_budget.ts`). There are three such results:
+ *
+ * - `SENT_BACK`: other writes have done so much work since this node checked the quota and the
+ *   memory for the write that the node must check again, with the write's `Recheck`.
+ * - `POSTPONED`: the command must run in a later log entry. It is queued again at once, and keeps
+ *   its old check, so the store can still send it back.
+ * - `AWAITS_EXPIRY`: the store must first delete many expired keys. The write is _held_ on this
+ *   node until then (`held_writes.ts`), and then goes to its `Recheck`, if it has one.
+ *
  * @see docs/decisions.md#any-node-accepts-writes-and-forwards-them
  * @module
  */
@@ -109,6 +119,7 @@ export class Proposals {
   readonly #options: ProposalsOptions;
   /** All proposals by id. Ids increase, so the first is the oldest. */
   readonly #all = new SlidingMap<Proposal>();
+  /** The writes that wait for the store to delete keys. They are no longer in `#all`. */
   readonly #held: HeldWrites;
   /** The queued proposals, in the order of submission. */
   #queue: Proposal[] = [];
@@ -156,7 +167,12 @@ export class Proposals {
     return this.#all.first ?? this.#lastId + 1;
   }
 
-  /** @throws {DkvError} REQUEST_TOO_LARGE, OVERLOADED */
+  /**
+   * Queues a write. `checkedAtWork` is the total work that the store had done when this node
+   * checked the quota and the memory for the write. Without it, the store never sends it back.
+   *
+   * @throws {DkvError} REQUEST_TOO_LARGE, OVERLOADED
+   */
   add(
     request: Request,
     { waiter, deadlineTick, recheck, checkedAtWork }: {
