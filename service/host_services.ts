@@ -42,6 +42,7 @@ import type { Splits } from "../cluster/split/splits.ts";
 
 /** What the services need from `cluster/host.ts`. */
 export interface HostParts {
+  /** `main` is the replica of `default`, and `defaultGroup` what it knows about the cluster. */
   readonly replicas: Replicas;
   readonly addresses: Pick<
     PeerAddresses,
@@ -100,6 +101,7 @@ function openServices(
   const catalogue = () => host.replicas.defaultGroup.catalogue;
   const shared = {
     settings: config.settings,
+    // While authentication is disabled, an exposed node serves only the certificate of root.
     isExposed: !config.isInsecure && !isLocal(nodeOf(config, id)),
     audit,
   };
@@ -242,7 +244,10 @@ function spaceOf(host: HostParts): Space {
   };
 }
 
-/** The fields of the status that differ if a client uses another database than `default`. */
+/**
+ * The fields of the status that differ if a client uses another database than `default`. A client
+ * `isConnecting` if it doesn't know the id of the database yet.
+ */
 export async function databaseStatus(
   name: string,
   { router, replicas, splitPauses, isConnecting }: {
@@ -253,6 +258,7 @@ export async function databaseStatus(
   },
 ): Promise<Partial<Omit<StatusResponse, "header">>> {
   await router.learnOf(name, { isConnecting });
+  // During a split, waits briefly for the new shard's leader, so that the client needn't poll.
   await splitPauses.ended(name);
   const shards = router.shardsOf(name), databaseId = router.idOf(name);
   // A sharded database has no single log or leader. The client asks about each shard separately.

@@ -35,8 +35,9 @@ import {
 export interface HttpCallOptions extends CallPlace {
   readonly routes: HttpRoutes;
   /**
-   * True if the route must wait for a time slice before it responds. A request with a valid login
-   * never waits.
+   * True if the route must wait for a time slice of the scheduler before it responds. The requests
+   * of unauthenticated clients then queue behind each other, so that a flood of them doesn't delay
+   * other work. A request with a valid login never waits.
    */
   readonly mustWait: boolean;
 }
@@ -52,6 +53,7 @@ const EMPTY: Uint8Array = new Uint8Array(0);
 
 export class HttpCall implements StreamOwner, CallHandle {
   cancelled = false;
+  /** The part of `requestBytes` that the connection has charged to its budget. */
   countedBytes = 0;
   readonly #headers: Headers;
   readonly #headerBytes: number;
@@ -155,6 +157,7 @@ export class HttpCall implements StreamOwner, CallHandle {
     this.#send(textResponse(408, text));
   }
 
+  /** Resumes a streamed response if there is room. Returns true if the response still waits. */
   onSent(): boolean {
     if (this.#resume === null) return false;
     if (!this.#hasRoom) return true;
@@ -237,6 +240,7 @@ export class HttpCall implements StreamOwner, CallHandle {
     }
     if (this.#isDone) return;
     if (missingBytes <= 0) return this.#end();
+    // The body is shorter than its `content-length`, so the client must not take it for complete.
     this.#options.sender.reset(this.#options.stream);
     this.#close();
   }
