@@ -1,6 +1,7 @@
 /**
  * The web console's page for databases, members, users and roles, and for downloading a backup.
- * Each change is an `Action`, which the dialog of `action.ts` confirms and runs.
+ * Each change is an `Action`, which the dialog of `action.ts` confirms and runs. An action's
+ * `wayBack` tells the user how to take the change back, or that nothing can.
  *
  * @module
  */
@@ -210,6 +211,7 @@ function databaseTable(
   roles: Roles | null,
 ): VNode {
   const rows = databases.map((database) => {
+    // Only `default` has no `shards`: every node stores it, and it can't be deleted.
     const { name, shards, history } = database;
     // A user who may not read all keys gets 0 for the counts and the size, which would mislead.
     const mayCount = roles === null || mayReadAll(roles, name);

@@ -78,6 +78,7 @@ async function getTogether(
   keys: readonly Key[],
   deadline: Deadline,
 ): Promise<(Entry | null)[]> {
+  // Every cluster accepts a transaction with this many operations, whatever its settings are.
   const keysMax = CLIENT_LIMITS.transactionOperationsSettingMin;
   const parts = partsOf(keys, { prefix: requests.prefix, keysMax });
   // Asks for the revision at once. If it waited until the store had refused the transaction as too
@@ -197,6 +198,7 @@ function groupsOf(requests: Requests, keys: readonly Key[]): Key[][] {
   const groups = new Map<string, Key[]>();
   for (const key of new Set(keys)) {
     checkBytes("key", key);
+    // With a `home`, all keys of these requests go to one shard.
     const shardKey = requests.home !== null
       ? ""
       : toLatin1(shardKeyOf(toBytes(requests.prefix.add(key))));

@@ -58,7 +58,8 @@ export function logInCallOf(endpoint: Endpoint, timeoutMs: number): LogInCall {
 
 /**
  * The database that a client belongs to, shared by the endpoints of all its shards. The first node
- * that the client uses tells the id, and every later call carries it.
+ * that the client uses tells the id, and every later call carries it. So if the database is created
+ * again or restored, calls fail with DATABASE_REPLACED instead of silently using other data.
  */
 export interface DatabasePin {
   id: string;
@@ -81,7 +82,8 @@ export class Endpoint {
   proxies = false;
   /**
    * True if the node's last response said that it can be the witness of a parallel get
-   * (`parallel_get.ts`). Only followers can.
+   * (`parallel_get.ts`): a follower that confirms the leader while the client is
+   * reading from that leader.
    */
   isWitness = false;
   /** When it was last avoided, by `performance.now()`. */

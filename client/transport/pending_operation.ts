@@ -2,6 +2,9 @@
  * What the client keeps of a put, get, query, delete or transaction until it has a result: the
  * encoded request, its place among the other calls on its keys, and the state of its attempts.
  *
+ * An operation _follows_ an earlier operation on its key if its request names the sequence number
+ * of that operation. The store then keeps their order, so both can be in flight (`call_order.ts`).
+ *
  * @module
  */
 
@@ -161,8 +164,9 @@ export class PendingOperation
   /** How often the operation was sent. */
   attempts = 0;
   /**
-   * The log index that its attempts state (`log_positions.ts`); -1 until the first attempt, and
-   * after the store has refused the index.
+   * A log index that the client had seen before it sent the write. By this index, the store tells a
+   * new write from a copy of a write that it has forgotten (`log_positions.ts`). It is -1 until the
+   * first attempt, and after the store has refused the index.
    */
   since = -1;
   /** True if a failed attempt of this write may have taken effect. */
@@ -195,6 +199,7 @@ export class PendingOperation
     return OPERATION_OVERHEAD_BYTES + this.encoded.length;
   }
 
+  /** The iteration of the event loop from whose end the operation counts as waiting in a line. */
   get joined(): Iteration {
     return this.timeout.start;
   }
@@ -241,6 +246,7 @@ export class PendingOperation
    */
   setFollowed([after = 0, ...all]: readonly number[]): void {
     // Protobuf merges two encodings that follow each other, so the rest needn't be encoded again.
+    // The head has the sequence number, too, because a read gets one only after it was encoded.
     const head = encodeOperation({
       id: 0,
       sequence: this.sequence,
