@@ -1,7 +1,7 @@
 /**
  * The changes that a feed (`feed.ts`) has received, but can't apply yet, because an asynchronous
- * schema is still checking a value. Later changes wait behind them, or a mirror would show its
- * writes out of order.
+ * schema is still checking a value. Later changes wait behind them, or a mirror (a local copy of
+ * all keys with a prefix) would show its writes out of order.
  *
  * @module
  */
@@ -20,14 +20,17 @@ export class ChangeBacklog {
     this.#bytesMax = bytesMax;
   }
 
-  /** True if all changes are applied. It stays false after a failed or dropped batch. */
+  /**
+   * True if all changes are applied. It stays false after a failed or dropped batch, so that no
+   * other feed resumes from the watch's position with a copy that lacks this batch.
+   */
   get isEmpty(): boolean {
     return this.#batches === 0;
   }
 
   /**
    * Calls `apply` once the `checks` and all earlier batches are done. `apply` returns false if it
-   * has dropped the changes.
+   * has dropped the changes, because their watch has ended.
    *
    * @throws {DkvError} REVISION_COMPACTED if the backlog is full, so that the mirror loads its keys
    *   again, as it does after a compaction.
@@ -48,6 +51,7 @@ export class ChangeBacklog {
       this.#batches--;
       this.#bytes -= bytes;
     });
-    this.applied.catch(() => {}); // The feed's next confirmation throws the error.
+    // The feed awaits `applied`, and gets the error, when it next confirms that it is up to date.
+    this.applied.catch(() => {});
   }
 }

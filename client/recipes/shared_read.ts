@@ -19,7 +19,10 @@ import { attend } from "../transport/worker_requests.ts";
 export interface Caller {
   readonly startMs: number;
   readonly timeoutMs: number;
-  /** True if the call has the client's timeout, and hasn't used any of it for a shared read. */
+  /**
+   * True if the call has the client's timeout, and hasn't used any of it for a shared read. The
+   * cache then starts the call's read without a `timeoutMs` of its own.
+   */
   readonly hasWholeTimeout?: boolean;
   readonly signal: AbortSignal | undefined;
 }
@@ -70,7 +73,8 @@ export class SharedRead<Result = Entry | null | undefined> {
   ): Promise<Outcome> {
     const { signal } = caller;
     // If the read times out before the caller does, the caller needs no timer of its own. It reads
-    // again, or gets the read's error, which names the cause.
+    // again, or gets the read's error, which names the cause. `attend` matters only in a Cloudflare
+    // Worker, which cancels a request as hung if it only waits for the promise of another request.
     const timeoutMs = endOf(this.#starter) <= endOf(caller)
       ? undefined
       : timeLeftMs(caller, performance.now());

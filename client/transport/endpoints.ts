@@ -106,6 +106,8 @@ export class Endpoints extends NodeChoice {
   ): Promise<Result> {
     const { readOnce } = this.connections;
     const { write, timeoutMs, signal } = options;
+    // Only the client for a page such as the console sets `readOnce` (`../admin/single_node.ts`).
+    // That client has one node, and must show an outage at once, so its reads get one attempt.
     if (!readOnce || write || timeoutMs) return this.#admit(attempt, options);
     return readOnce(() => {
       signal?.throwIfAborted();
@@ -208,6 +210,8 @@ export class Endpoints extends NodeChoice {
             usesFetch: endpoint.connection.usesFetch,
           });
           if (isSent) maybeApplied = next.maybeApplied;
+          // A lost attempt may still reach the store, so the session must outlast the client's
+          // close.
           this.session.hasLostWrites ||= maybeApplied;
           // An aborted attempt fails with UNREACHABLE, but its node may well be healthy.
           signal?.throwIfAborted();
@@ -220,6 +224,8 @@ export class Endpoints extends NodeChoice {
       const reason = signal?.aborted
         ? signal.reason
         : withCaller(explain(error));
+      // Once a later write has told the store of this, the store refuses the lost attempts. They
+      // could otherwise replace the value of that later write.
       if (maybeApplied) this.session.giveUp();
       throw finalError(reason, { maybeApplied });
     }
@@ -266,6 +272,8 @@ export class Endpoints extends NodeChoice {
       connections.beginWrite();
       try {
         const position = this.positions.of(method);
+        // A log index from before the first attempt, which the retries repeat. By this index, the
+        // store tells a new write from a late copy of a write that it has forgotten.
         let since: number | undefined;
         let write = this.retry(async (endpoint, limits) => {
           since ??= position.index;
@@ -290,6 +298,7 @@ export class Endpoints extends NodeChoice {
             throw error;
           }
         }, { needsSlot: true, ...options, write: true, position, onStart });
+        // The write returns only when the client's caches and mirrors no longer show the old data.
         for (const feeds of connections.feeds) {
           write = feeds.track(write, options);
         }

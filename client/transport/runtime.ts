@@ -19,6 +19,7 @@ import { clearTimeout, setTimeout } from "../../base/time/timer.ts";
 import { decodeLeniently } from "../../base/encoding/utf8.ts";
 
 export { readFileSync } from "node:fs";
+// `nextTurn` runs a function after the present turn of the event loop, unlike a microtask.
 export { setImmediate, setImmediate as nextTurn } from "./node_timers.ts";
 export { inspect } from "node:util";
 export { SocketChannel as DefaultChannel } from "./socket_channel.ts";
