@@ -66,8 +66,9 @@ export interface CommandBudgetNeeds {
 }
 
 /**
- * A copied message is written to its table and to the log for backups, each in one piece. With
- * this weight, the copies of a command block a node about as long as the largest put does.
+ * A command may _copy_ a stored message of a queue, for example when it runs a schedule. The copy
+ * is written to its table and to the log for backups, each in one piece. With this weight, the
+ * copies of a command block a node about as long as the largest put does.
  */
 const COPY_WEIGHT = 3;
 
@@ -100,6 +101,10 @@ export class CommandBudget {
     this.#store = store;
   }
 
+  /**
+   * Call before each command. `checkedAtWork` was the store's total work when the command's node
+   * checked the quota and the memory. A command without it is never sent back.
+   */
   begin({ checkedAtWork }: Command): void {
     const { state, limits } = this.#store;
     this.#work = this.#derivedBytes = this.#deletedBytes = 0;
@@ -185,7 +190,11 @@ export class CommandBudget {
     this.#refusal ??= result;
   }
 
-  /** Lets a command that {@linkcode stop} has stopped run again, with a whole budget. */
+  /**
+   * Lets a command that {@linkcode stop} has stopped run again, with a whole budget. The store
+   * stops a command whose queries pass too many keys while some are expired, deletes the expired
+   * records, and then runs the command again.
+   */
   restart(): void {
     this.end();
     this.#work = this.#derivedBytes = this.#deletedBytes = 0;

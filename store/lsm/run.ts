@@ -12,6 +12,11 @@
  * level, with about 64 leaves and two Bloom filters (`bloom_filter.ts`). So an insert, and its
  * check of a unique index, rarely read a leaf. These segments are unrelated to the journal's.
  *
+ * The key index is a log-structured merge tree (`tree.ts`), and runs are its older layers. A branch
+ * has a _fence_ for each child: the key at which the child's range begins. Sizes are in _logical
+ * bytes_, which are counted before any compression. A _horizon_ says which versions nobody can read
+ * any more after a compaction, so that a merge may drop them.
+ *
  * @module
  */
 
@@ -61,6 +66,10 @@ const UNSELECTED_BYTES = 4;
 export class Run implements Layer {
   readonly root: Child;
   readonly logicalBytes: number;
+  /**
+   * The work that reads have spent on passing deleted keys that a merge would drop. Once that work
+   * outweighs the merge, the merge is due (`tree.ts`).
+   */
   skippedBytes = 0;
   /**
    * The horizon (`version.ts`) at which the merge that wrote this run began; null after a restart
@@ -109,7 +118,10 @@ export class Run implements Layer {
 
   *iterate(options: IteratorOptions): Generator<Item, undefined> {
     if (!selectsAny(options, this.root)) return;
-    const isPast = options.withPresent && this.#mayShrinkAt(options.horizon);
+    // With `withPresent`, an item is left out only if its key was both created and deleted within
+    // this run. Passing such items counts towards a merge, if that merge could drop them.
+    const countsSkips = options.withPresent &&
+      this.#mayShrinkAt(options.horizon);
     for (const { page } of this.#leaves(this.root, options)) {
       const leaf = new SortedPage(
         this.#file.read(page, options.fillsCache ? "leaf" : "once"),
@@ -120,7 +132,7 @@ export class Run implements Layer {
         const at = options.reverse ? last - done : first + done;
         if (isSelected(leaf.valueAt(at), options)) {
           yield new StoredItem(this.#file, leaf.keyAt(at), leaf.valueAt(at));
-        } else if (isPast) this.skippedBytes += UNSELECTED_BYTES;
+        } else if (countsSkips) this.skippedBytes += UNSELECTED_BYTES;
       }
     }
   }

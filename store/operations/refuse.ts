@@ -24,6 +24,8 @@ export const REFUSE: CommandDefinition<Refuse, "done"> = {
 
   apply({ code, message, isFinal }) {
     const error = errorResult(isErrorCode(code) ? code : "MALFORMED", message);
+    // A session doesn't keep MEMBERSHIP_REFUSED, because the node may try other hosts under the
+    // same write id. With `isStored`, the session keeps that refusal, too.
     return isFinal ? { ...error, isStored: true } : error;
   },
 };
