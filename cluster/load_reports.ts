@@ -3,7 +3,7 @@
  * failures the cluster tolerates, and the balancer wouldn't know which nodes are busy.
  *
  * ```text
- *   which replicas don't count                ──▶ every node (`placement/redundancy.ts`)
+ *   which replicas no majority can rely on    ──▶ every node (`placement/redundancy.ts`)
  *   which replicas reach no leader            ──▶ every node (`group/detours.ts`)
  *   which key indexes are wrong               ──▶ every node (`cluster/verification/key_checks.ts`)
  *   whether the node's disk is full           ──▶ every node (`balancing.ts`)
@@ -142,6 +142,8 @@ export class LoadReports {
   tick(): void {
     const { main, redundancy, replicas } = this.#options;
     this.#ticks++;
+    // A report is urgent if another node has just connected, or if this node leads `default` and
+    // has found a change in which followers are silent or behind.
     const isUrgent = redundancy.tick();
     if (!isUrgent && this.#ticks % NEWS_TICKS !== 0) return;
     const own = redundancy.reportOn(replicas.watchedIds);

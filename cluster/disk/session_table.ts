@@ -23,7 +23,10 @@ export interface SessionTableOptions {
 export class SessionTable implements SessionRows {
   readonly #options: SessionTableOptions;
   #sql!: Statements["session"];
-  /** By the id of the client. */
+  /**
+   * The rows that are written only at the next commit or `flush`, by the id of the client. A busy
+   * session changes many times until then. Reads meanwhile find the old row.
+   */
   readonly #deferred = new Map<string, () => SessionRow>();
   /** Null until somebody asks, because measuring reads the whole table. */
   #bytes: number | null = null;

@@ -33,6 +33,8 @@ export function timerSteps(options: TimerStepsOptions): StepSeries {
       ? { type: "expire" } as const
       : null;
   return new StepSeries(options, nextStep, {
+    // While the disks have no room even for deletes, the store deletes no expired keys. A step is
+    // then of use only for the timers.
     get isPausing() {
       return leadership.lacksDeleteRoom && !isTimerDue();
     },

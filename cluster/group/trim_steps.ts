@@ -33,14 +33,19 @@ export interface TrimStepsOptions extends StepSeriesOptions {
 export function trimSteps(options: TrimStepsOptions): StepSeries {
   return new StepSeries(options, () => {
     const { ownership: { shard }, restore } = options.store();
+    // A null cursor means that nothing is left to trim. While a restore loads keys, the store
+    // ignores the steps.
     if (shard === null || shard.trimCursor === null || restore.isLoading) {
       return null;
     }
+    // Deletes take disk space, too, until a compaction.
     if (options.leadership.lacksDeleteRoom) return null;
     // Until a majority has the new shard, the parent may have the only copies of its data.
     const { handover, shardsMin } = shard;
     const mustWait = handover !== null &&
       !options.outputs.isSplitFinished(handover.group);
+    // Each split raises `shardsMin`, and the store ignores a step with another value. So a late
+    // step can't delete what a newer split has yet to hand over.
     return mustWait ? null : { type: "trimShard", shardsMin };
   }, new TrimThrottle(options));
 }
