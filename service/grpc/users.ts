@@ -103,6 +103,7 @@ function describeUser(
  * cluster once authentication is enabled. etcd has no such check.
  */
 function checkRootPassword(users: UserDirectory): void {
+  // A `tokenSecret` means that authentication is already enabled.
   if (users.tokenSecret !== "" || users.passwordOf("root") !== null) return;
   const action = users.rolesOf("root") === null ? "add" : "password";
   throw new DkvError(
@@ -112,6 +113,10 @@ function checkRootPassword(users: UserDirectory): void {
   );
 }
 
+/**
+ * Adds a _token user_, and returns its access token. Such a user has the token instead of a
+ * password, and may use only the Deno KV data of one database.
+ */
 async function addTokenUser(
   { user, database, isReadOnly, secret }: api.ChangeUsersRequestAddTokenUser,
   admin: AdminService,
@@ -131,6 +136,7 @@ async function addTokenUser(
       `Deno KV can't use the database ${database}, because it has shards`;
     throw new DkvError("DATABASE_INVALID", text);
   }
+  // False tells the store that the user's data is in `default`.
   const isInCatalogue = database !== DEFAULT;
   // A request with a write id may be retried, so the client must supply the token's secret. If the
   // node chose a random secret, a retry would return another token than the first attempt has
@@ -171,6 +177,7 @@ function toChange(
     case "enableAuth":
     case "disableAuth":
       if (request.value) {
+        // With `addRoot`, the store adds the user root and its role root if they are missing.
         return type === "enableAuth" ? { type, addRoot: true } : { type };
       }
       throw new DkvError("MALFORMED", "The request changes nothing");
