@@ -43,6 +43,10 @@ const BATCH_BYTES = MIB;
 const MARK = "\0";
 const TOTALS = /^(grand )?(totals?|sum):?$/i;
 
+/**
+ * The reader of a CSV file. It leaves out the records that begin in the first `skipped` lines, but
+ * still counts them, so that numbered rows keep their numbers.
+ */
 export function csvRecords(options: CsvOptions): Format {
   return async function* (pieces, skipped) {
     let table: Table | undefined;
@@ -116,7 +120,8 @@ class Table {
       }
       seen.add(name);
     }
-    // Spreadsheets write semicolons in the countries that have a decimal comma.
+    // Spreadsheets write semicolons in the countries that have a decimal comma. There, `1.234` may
+    // mean 1234, so a column of numbers refuses such a cell unless `--decimal` is given.
     const mayHaveThousands = !dialect.delimiter.includes(",");
     const converters = convertersOf(options, { names: seen, mayHaveThousands });
     for (const [name, { type }] of converters) {

@@ -20,6 +20,7 @@ export interface IndexMessage extends IndexShape {
  * conditions doesn't matter, nor how their values are spelled. The bytes are part of a stored key.
  */
 export function variantOf(index: IndexMessage): string {
+  // "?" stands for a value that no condition may have, such as a text that isn't JSON.
   const conditions = index.where?.map(({ field, equals }) =>
     `w${terminatedText(field)}${encodeJson(equals) ?? "?"}`
   );

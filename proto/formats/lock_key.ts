@@ -57,6 +57,7 @@ export function parseCandidateKey(
   }
   // Some of etcd's clients write leading zeros.
   const [, id] = key.slice(-LEASE_CHARACTERS_MAX).match(/\/0*([^/]+)$/) ?? [];
+  // A key that differs from its path is a bookkeeping key, but etcd's candidates are keys of data.
   if (id !== lease.toString(16) || key !== pathOf(key)) return null;
   return { name: key.slice(0, key.lastIndexOf("/")), holder: "" };
 }
