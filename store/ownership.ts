@@ -2,9 +2,14 @@
  * Decides which keys belong to a shard. After a split, both shards have a copy of everything, and
  * each must hide and protect the "foreign" state, which the other shard owns now.
  *
+ * A _position_, here, is the number that the hash of a shard key gives to its keys, and a shard
+ * owns a range of positions (`proto/formats/shard_layout.ts`). The shard has foreign keys while its
+ * `trimCursor` isn't null, and in its history before `trimmedRevision`.
+ *
  * A call states how many shards its client knows. The caller is "stale" if this shard has split
- * since. A stale caller can write nothing, and can only read the revisions before that split, where
- * it sees the range that the shard had then. The node's own ("trusted") calls are never checked.
+ * since, which means that the number is below the shard's `shardsMin`. A stale caller can write
+ * nothing, and can only read the revisions before that split, where it sees the range that the
+ * shard had then. The node's own ("trusted") calls are never checked.
  *
  * A declaration for all tenants (`proto/formats/tenant.ts`) has no shard key: every shard owns it.
  *
@@ -184,7 +189,8 @@ export class Ownership {
     if (this.isStale(caller)) return WAS_SPLIT;
     this.#commonPosition = -1;
     // Keys with different shard keys are refused even if this shard has them all. Otherwise, a
-    // program would work until a split separates its keys.
+    // program would work until a split separates its keys. A caller that regroups its keys after a
+    // split, as a migration does, lifts this rule with `spansShardKeys`.
     const maySpan = request.type === "transact" && request.spansShardKeys;
     const refusal = ATOMIC.has(request.type) && !maySpan
       ? findIn(footprint, this.#checkCommon)

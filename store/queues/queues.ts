@@ -7,6 +7,21 @@
  * A queue is in the index for as long as it has a message, a key, or a delivery that counts against
  * the rate limit of its declaration.
  *
+ * The terms of the parts:
+ *
+ * - A message's _head_ is its small, changing part, which stays in memory (`head.ts`). A
+ *   `QueueIndex` has the heads and the state of one queue.
+ * - A queue's _base_ is the prefix of all its keys.
+ * - A _kept_ message is completed, but stays for a while with its result (`kept_messages.ts`).
+ * - A _topic_ names an event for which a stream of this node waits (`topics.ts`).
+ * - A declaration is a queue without messages. Its listeners get the messages that the tenants' own
+ *   listeners don't take. A tenant's queue with such messages _lines up_: it waits for its turn
+ *   among the other tenants (`tenant_lines.ts`).
+ * - A listener of a declaration sets its _capacity_: how many messages it wants to hold at once in
+ *   this shard (`capacities.ts`).
+ * - A _sweep_ serves all queues of a declaration after a change of that declaration, a part in each
+ *   log entry (`declarations.ts`).
+ *
  * @module
  */
 
@@ -220,8 +235,8 @@ export class Queues {
       );
     }
     const all = { queue: name, id: "", allThrough: Number.MAX_SAFE_INTEGER };
-    // Waiting messages go before running messages. Otherwise, each step would free the credits of
-    // the listeners, which would get further jobs, and run them even after the queue is gone.
+    // Waiting messages go before running messages. Otherwise, each step would make room in the
+    // listeners, which would get further jobs, and run them even after the queue is gone.
     for (const action of ["cancel", "clear"] as const) {
       const { count } = this.change({ ...all, action });
       if (count > 0) return count;
@@ -319,9 +334,11 @@ export class Queues {
   }
 
   /**
-   * Call in the log entry that raises the cluster version to 14. Early suspects (`head.ts`) are
-   * ordinary messages from then on, and would otherwise wait until something changes their queue.
-   * Only queues with listeners are served, so the writes don't grow with the number of tenants.
+   * Call in the log entry that raises the cluster version to 14. An _early suspect_ is a message
+   * whose listeners were lost two or three times. Before version 14, it may have to wait for a
+   * listener without other jobs (`hand_out.ts`). From then on it is an ordinary message, but
+   * without this call, it would wait until something changes its queue. Only queues with listeners
+   * are served, so the writes don't grow with the number of tenants.
    */
   *releaseEarlySuspects(): Steps<void> {
     const { heads } = this.#index;
@@ -386,6 +403,7 @@ export class Queues {
   /** Hands messages to the queue's own listeners, and leaves the rest to its declaration. */
   *#serve(queue: QueueIndex, entry: Entry): Steps<void> {
     const input = this.#inputOf(queue, entry);
+    // Only the window of a rate limit sets `state.term` (`rate_window.ts`).
     const hasLostLimit = !input.settings.rateLimit && queue.state.term !== 0;
     if (hasLostLimit) clearWindow(queue.state);
     yield* this.#deliver(queue, planHandOut(queue, input));
@@ -407,7 +425,8 @@ export class Queues {
 
   /**
    * True if new settings of the declaration can't affect a tenant's queue before its turn comes.
-   * Serving such queues would write the row of every waiting tenant again at each `resume`.
+   * The queue is in line, keeps no completed messages, and has no listeners of its own. Serving
+   * such queues would write the row of every waiting tenant again at each `resume`.
    */
   #onlyWaitsInLine(queue: QueueIndex): boolean {
     return queue.state.lineTurn !== 0 && queue.keptBytes === 0 &&
@@ -427,6 +446,7 @@ export class Queues {
       ? this.writer.nowMs
       : this.#kept.trimAtMs(queue);
     if (trimAtMs < (state.wakeAtMs || Infinity)) state.wakeAtMs = trimAtMs;
+    // A declaration stays until its sweep has ended: `sweepStart` says where the sweep continues.
     if (state.sweepStart === "" && this.#isUnused(queue)) {
       // If the queue forgot its recent deliveries, a tenant could evade the declaration's rate
       // limit by enqueueing one message at a time.

@@ -23,7 +23,8 @@ const SLICES = 100;
 /**
  * After an election, a queue hands out nothing for this long, or for `perMs` if that is shorter.
  * The clock of the new leader may be ahead, so that the last deliveries of the old leader seem
- * older than they are. No listener could notice that.
+ * older than they are, and the queue would exceed its limit. A listener gives back only deliveries
+ * that arrive late, so it wouldn't prevent that.
  */
 const NEW_TERM_PAUSE_MS_MAX = 1000;
 
@@ -45,8 +46,11 @@ export function advanceWindow(
   { nowMs, term }: { nowMs: number; term: number },
 ): number {
   const pauseEndMs = nowMs + Math.min(limit.perMs, NEW_TERM_PAUSE_MS_MAX);
+  // The term is 0 in a new or cleared window, which has no deliveries of an earlier leader.
   const isNewTerm = window.term !== 0 && window.term !== term;
   window.term = term;
+  // A pause that would end even later is from before the clocks were set back, or before `perMs`
+  // was shortened.
   if (isNewTerm || window.closedUntilMs > pauseEndMs) {
     window.closedUntilMs = pauseEndMs;
   }

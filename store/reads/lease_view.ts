@@ -95,6 +95,7 @@ export class LeaseView {
   ofKey(key: Key): LeaseInfo {
     const store = this.#source();
     const lease = store.timers.leaseOfKey(key);
+    // A key whose deadline is up to `untilMs` has expired, even if it isn't deleted yet.
     if (lease === null || deadlineOf(lease) <= store.expiry.untilMs) {
       throw new DkvError(
         "KEY_NOT_FOUND",
@@ -156,8 +157,9 @@ export class LeaseView {
   }
 
   /**
-   * The ids of the leases that no listener of a queue has, the next one to expire first. It checks
-   * no permissions, so the caller must be allowed to read all keys.
+   * The ids of the leases that no listener of a queue has, the next one to expire first. Clearing a
+   * database (`client/admin/clear.ts`) revokes these leases, and the listeners must go on
+   * listening. This method checks no permissions, so the caller must be allowed to read all keys.
    */
   *idsWithoutListeners(): Steps<bigint[]> {
     const ids: bigint[] = [];

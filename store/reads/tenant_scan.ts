@@ -92,6 +92,7 @@ class TenantWalk {
   ) {
     this.#view = view;
     this.#declaration = declaration;
+    // Bookkeeping keys sort after all data, so no record can follow such a start.
     this.next = isBookkeeping(start) ? null : start;
   }
 
@@ -106,7 +107,9 @@ class TenantWalk {
         this.#firstCandidate(rest.start > next ? rest.start : next);
       return null;
     }
+    // The walk has jumped past this key since the search that found it.
     if (meta.key < next) return null;
+    // Null for a record. Any other key is in a _gap_ between records, and the walk jumps ahead.
     const gapEnd = endOfGap(this.#declaration, meta.key);
     this.next = gapEnd ?? keyAfter(meta.key);
     return gapEnd === null ? meta : null;

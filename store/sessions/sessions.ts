@@ -243,6 +243,8 @@ export class Sessions {
     if (session !== undefined && mayBeGivenUp(writeId, session)) {
       return errorResult("OUT_OF_ORDER", givenUpText(writeId, session));
     }
+    // `after` and `alsoAfter` are the sequence numbers of writes that must take effect first. Finds
+    // one that hasn't: the client hasn't confirmed it, and the session has no result for it.
     const after = writeId.after &&
       [writeId.after, ...writeId.alsoAfter?.all ?? []].find((earlier) =>
         earlier >= floor && session?.results.get(earlier) === undefined
@@ -278,6 +280,7 @@ export class Sessions {
     { sequence, since }: WriteId,
     session: Session | undefined,
   ): ErrorResult | null {
+    // The store knows all writes of this client that were applied after this log index.
     const knownSince = session?.knownSince ?? this.#store.state.forgottenIndex;
     if (since === undefined || since >= knownSince) return null;
     return errorResult(
@@ -346,7 +349,7 @@ export class Sessions {
     // Two kinds of results aren't kept, because another command with the same write id will follow.
     // One is a step of a write that consists of several commands. The other is a refused placement
     // of replicas, such as on a node that has just left: the client's node then chooses other
-    // hosts.
+    // hosts. But `isStored` marks a final refusal (`operations/refuse.ts`), which is kept.
     const isReplanned = result.type === "error" &&
       result.code === "MEMBERSHIP_REFUSED" && !result.isStored;
     if (writeId.isStep || isReplanned) return;
