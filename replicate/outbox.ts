@@ -35,7 +35,10 @@ export class Outbox {
     this.#effects.push(effect);
   }
 
-  /** Puts an effect before all other effects of this step. */
+  /**
+   * Puts an effect before all other effects of this step. The write to the disk goes there, because
+   * the messages of the step may wait until that write is durable.
+   */
   emitFirst(effect: Effect): void {
     this.#effects.unshift(effect);
   }

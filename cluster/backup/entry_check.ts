@@ -96,9 +96,10 @@ export function deleteExtraEntries(replica: SavedReplica): void {
 }
 
 /**
- * The entries and doubts that must match the records. That leaves out flaws
- * (`store/indexes/flaws.ts`), and the keys that await their delete, because their index was
- * dropped, or a split has given their record away.
+ * The entries and doubts that must match the records. That leaves out _flaws_, which mark the
+ * records that an index for all tenants would have refused (`store/indexes/flaws.ts`). It also
+ * leaves out the keys that await their delete, because their index was dropped, or a split has
+ * given their record away.
  */
 function* storedEntries(
   index: KeyIndex,
@@ -107,6 +108,7 @@ function* storedEntries(
   const versions = [ALL_ENTRIES, ALL_DOUBTS].values()
     .flatMap((range) => index.existing(range));
   for (const version of versions) {
+    // Entries and doubts exist only in the key index. A flaw is an ordinary key, with a row.
     if (hasRow(version)) continue;
     const { key } = version;
     const id = idIn(key);
@@ -117,6 +119,7 @@ function* storedEntries(
       continue;
     }
     const afterId = key.slice(entryKey(id, "").length);
+    // For a declaration, this is the index of the tenant with which `afterId` begins.
     const own = indexForKey(activeIndexOf(stored), afterId);
     const recordKey = key >= ALL_DOUBTS.start
       ? parseDoubt(key, own).key

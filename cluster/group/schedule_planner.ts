@@ -2,7 +2,10 @@
  * The leader's work for cron schedules: it computes when each runs next, and proposes that time.
  * Only the leader computes it, because nodes may have different rules for a time zone. In this
  * module, a _zone_ is always a time zone. Each schedule has a _timer_: a key whose deadline is the
- * next occurrence (`store/queues/schedules.ts`).
+ * next occurrence (`store/queues/schedules.ts`). A timer is _unplanned_ until a leader has tried to
+ * compute that deadline, which is the first occurrence after the timer's `afterMs`. Its `localMs`
+ * is the local time of the occurrence that was computed last. With that time, a leader with other
+ * rules for the zone neither repeats nor loses the occurrence.
  *
  * The leader works in steps of a few milliseconds, and takes the oldest timers first. One step is
  * in the log at a time, and the next step follows at once. So only the speed of the nodes limits
@@ -246,6 +249,7 @@ export class SchedulePlanner {
       this.#hasSeenOverdue = true;
       return null;
     }
+    // A schedule with a fixed interval depends on no zone.
     if (timer.cron === "") return null;
     const nowMs = this.#options.clock.majorityWallMs;
     // A time that this leader has computed with its previous rules may be on its way to the log.
@@ -254,6 +258,7 @@ export class SchedulePlanner {
     if (mayGetOldTime || nowMs === null) review.mustRepeat = true;
     if (timer.isUnplanned || nowMs === null) return null;
     const hasTime = timer.atMs !== 0;
+    // An empty zone means UTC, whose rules never change.
     const isOutdated = timer.timeZone !== "" &&
       timer.timeZoneVersion < review.version &&
       timer.atMs > nowMs + IMMINENT_MS;

@@ -10,7 +10,11 @@
  * The repair of a file begins by stopping its replica, or the whole node. If that would cost a
  * group its majority, a damaged byte that nobody reads would cause an outage, and nothing could be
  * repaired. So such a file stays in use, with a warning. That is safe, because every read checks
- * its own rows.
+ * its own rows. But the node must not restart meanwhile, because a start would find the damage.
+ *
+ * A repair also waits for this node's _turn_: a recurring period in which no other node begins a
+ * repair (`repair_turns.ts`). If two nodes stopped their replicas of one group at once, each would
+ * count on the other for the majority.
  *
  * A worker reads one file at a time, and pauses so that it works for 2% of the time. Such a share
  * suits every disk, and needs no setting. But SQLite checks the structure of a file in one
