@@ -270,9 +270,11 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     const service = this.#services.get(group);
     const detour = this.#detourOf(group, hop?.via);
     if (detour !== undefined) return this.#target(detour, { group, hop });
+    // This replica has wrong data, or its disk takes no more log entries.
     if (service?.isDiverged || service?.isDiskExhausted()) {
       return this.proxyToLeader(group, hop);
     }
+    // A voter has the data, so it serves a call that was passed on, even if it is moving away.
     if (hop !== null && service?.isVoter) return null;
     const replica = this.#betterReplica(group, hop?.via);
     return replica
@@ -433,6 +435,8 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     const isOwn = ({ host }: PlacedReplica) => nodeOfMember(host) === nodeId;
     const hasData = this.#services.get(group)?.isVoter ?? false;
     if (hasData && replicas.some(isOwn)) return undefined;
+    // `epoch` is from the last change of the group's placement. A replica with a lower epoch was
+    // placed before that change, and so isn't the new replica of a move that the change began.
     const staying = replicas.filter((replica) => epochOf(replica) < epoch);
     const ranked = hasData ? staying : [...staying, ...former, ...replicas];
     return ranked.find((replica) =>

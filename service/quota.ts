@@ -8,8 +8,9 @@
  *
  * Each shard has the whole limit, because shards are on different nodes, and would need a protocol
  * to share one. If each had a fixed part of the quota instead, a split could make a database that
- * has room refuse writes. The price: a split raises the total that the database may store, and a
- * nearly full shard needs a compaction afterwards.
+ * has room refuse writes. The price: a split raises the total that the database may store. And a
+ * nearly full shard needs a compaction after its split, because until then, the other shard's data
+ * still counts for its bytes.
  *
  * @module
  */
@@ -160,7 +161,7 @@ export class QuotaCheck {
   }
 
   /**
-   * Counts one read. Only the read gate calls this.
+   * Counts one read of a client. Only `cluster/group/read_gate.ts` calls this.
    *
    * @throws {DkvError} QUOTA_EXCEEDED
    */
@@ -352,6 +353,8 @@ export class QuotaCheck {
       }
       if (access.type !== "store") continue;
       const { key, valueBytes, rewritesValue } = access;
+      // The new value may contain a stored value: the key's own value after an append or a `touch`,
+      // or the value of the old key after a rename.
       const from = rewritesValue ? key : access.from;
       const kept = from === undefined ? 0 : this.#values.bytesOf(from, stored);
       added += key.length + valueBytes + kept;
