@@ -41,7 +41,8 @@ export function turnPage(period: Period, next: Uint8Array): void {
 
 /**
  * The time at which to find the first revision of a period that begins at `time`. The state at
- * `time` itself includes the writes of that millisecond, which may have begun later.
+ * `time` itself includes all writes of that millisecond. So the period would miss a write that a
+ * program has made right after it has read the clock.
  *
  * @internal
  */
@@ -50,8 +51,9 @@ export function justBefore(time: Date): Date {
 }
 
 /**
- * Finds the revision of a moment in a shard, by default of the present. Even a revision takes a
- * call, which a shard refuses if it has split: the revision may be from one of its successors.
+ * Finds the revision of a moment in a shard, by default of the present. Even if `moment` is a
+ * revision already, this calls the shard, so that the shard can refuse the call if it has split:
+ * the revision may be from one of its successors.
  *
  * @internal
  */

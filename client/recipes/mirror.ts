@@ -41,7 +41,10 @@ import { inPresentContext } from "../transport/runtime.ts";
  */
 export interface MirrorOptions extends CacheOptions, CallOptions {}
 
-/** The options with which the client opens a mirror. */
+/**
+ * The options with which the client opens a mirror. The mirror of a collection passes `check`,
+ * which parses each new entry before the mirror shows that entry.
+ */
 interface OpenOptions extends MirrorOptions, Pick<Copy, "check"> {}
 
 const BYTES_DEFAULT = 1024 * 1024 * 1024;
@@ -103,8 +106,11 @@ export class Mirror implements Disposable {
       keysOnly: false,
       check: check && inPresentContext(check),
       load: (feed, state) => this.#load(feed, state),
+      // A stale mirror reads its due TTLs again before it counts as fresh.
       prepare: () => this.#renew(),
+      // A node has sent the cluster's time, by which a TTL may end sooner than estimated.
       onTime: () => this.#scheduleRenewal(),
+      // After a split, the keys stay in the mirror, and move to the feeds of the new shards.
       handOver: (feed, heirOf) => {
         this.#refusals.delete(feed);
         for (const name of this.#items.keys()) {
@@ -120,6 +126,7 @@ export class Mirror implements Disposable {
         }
         this.#checkSize(this.#bytes);
       },
+      // A write of this client returns only when the mirror has that write, or counts as stale.
       write: (write, { names, catchUp }) =>
         write.finally(async () => {
           await catchUp();

@@ -29,6 +29,8 @@ export function migrateTenants<Old>(
 ): Promise<MigrateResult> {
   checkJob(job);
   const { root } = names;
+  // The prefix, with the placeholder for the tenant. The migration's cursors begin with it, so that
+  // a cursor from a migration of other records is refused (`collections/migration_cursor.ts`).
   const declaration = keyOf(EVERY_TENANT + nameOf(prefix));
   return migrateRecords({
     requests: root,

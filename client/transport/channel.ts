@@ -261,6 +261,7 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
   /** Call every `TICK_MS`. Fails the calls whose heartbeats have stopped, with UNREACHABLE. */
   protected failSilentCalls(): void {
     const calls = [...this.calls];
+    // On a slow link, the heartbeats of all calls may be stuck behind one large message.
     const isCongested = calls.some(({ silence }) => silence.isInLargeMessage);
     for (const call of calls) {
       const expectsHeartbeat = call.hasHeartbeats && call.isReading;
