@@ -1,8 +1,9 @@
 /**
- * Reads the indexes of a table of Better Auth outside of a transaction. A _plan_
- * (`better_auth_plan.ts`) may have several queries, which share one offset and one revision. The
- * public methods of a collection don't tell how many records they have skipped, or which revision
- * they have read, so this module uses the collection's internals.
+ * Reads the indexes of a table of Better Auth outside of a transaction. A _plan_ names an index,
+ * and the queries of that index that find the rows for a filter (`better_auth_plan.ts`). These
+ * queries share one offset and one revision. The public methods of a collection don't tell how many
+ * records they have skipped, or which revision they have read, so this module uses the collection's
+ * internals.
  *
  * @module
  */
@@ -21,7 +22,10 @@ import type { Row } from "./better_auth_filter.ts";
 import type { SearchPlan } from "./better_auth_plan.ts";
 import type { TableSchema } from "./better_auth_schema.ts";
 
-/** Rows have neither defaults nor upgrades, so their queries need no checks. */
+/**
+ * A collection's `Agreement` checks that its defaults and upgrades don't make reads disagree with
+ * an index. Rows have neither defaults nor upgrades, so their queries need no such checks.
+ */
 const FORMAT = { schema: undefined, upgrades: [] };
 
 /** The part of a plan's rows to read. */
@@ -58,6 +62,7 @@ export class PlanReader {
       const query = { ...queryOf(index, filter), ...state, offset, reverse };
       for await (const page of this.#source.pages(query, limit)) {
         const { revision, hiddenUntilMs, count: skipped } = page;
+        // With `hiddenUntilMs`, later queries hide the same expired keys as the first query.
         state = { revision, hiddenUntilMs };
         offset -= skipped;
         for (const entry of page.entries) {

@@ -33,12 +33,15 @@ export async function clearDatabase(
   requests: Requests,
   { onProgress, ...options }: Omit<DeleteRangeOptions, "returnPrevious">,
 ): Promise<void> {
-  // If this count has changed by the end, the program has written keys since its call.
+  // `keyWrites` counts this client's puts and transactions, except for the commits of handlers. If
+  // it has changed by the end, the program has written keys since its call.
   const { keyWrites } = requests.shards;
   // This step comes first, so that a user who may not read and write all keys changes nothing.
   const allKeys = { ...options, prefix: "", requiresRead: true };
   const deleting = requests.deleteRange({ ...allKeys, onProgress });
-  // A later list would have the leases that the client gets during a long delete.
+  // The leases are listed now, because a later list would also have the leases that are granted
+  // during a long delete. The empty `catch` prevents an unhandled rejection before `rest` awaits
+  // the list.
   const listing = listLeases(requests, options);
   listing.catch(() => {});
   const { deleted } = await deleting;
@@ -85,6 +88,8 @@ export async function clearDatabase(
  * leases that the client asks for after this call.
  */
 async function listLeases(requests: Requests, options: CallOptions) {
+  // The node leaves out the leases of listeners. The client adds each lease that it asks for to all
+  // sets in `laterLeases`.
   const later = new Set<bigint>();
   requests.shards.laterLeases.add(later);
   const lists = await requests.across(ALL, options, async (shard, left) => {

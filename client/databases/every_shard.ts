@@ -27,6 +27,7 @@ export async function writeInEveryShard<Result>(
   },
   write: ShardCall<Result>,
 ): Promise<Result[]> {
+  // The successes and failures of all shards, from which `allWrites` chooses the error.
   const outcomes: Promise<unknown>[] = [];
   const results: Result[] = [];
   // Only a split may throw here. Any other error would end the wait for the other successors.
@@ -42,6 +43,7 @@ export async function writeInEveryShard<Result>(
   const call = { ...options, target: ALL_KEYS };
   await Promise.all(among.map((shard) => {
     const routed = shards.across([shard], call, attempt);
+    // `routed` fails if the client can't follow a split. That counts as a failed write.
     return routed.catch(() => outcomes.push(routed));
   }));
   await allWrites(outcomes);

@@ -159,6 +159,7 @@ function describeSums(counts: QueueSums): string | null {
     ...configured > 0
       ? [`the settings of ${counted(configured, "queue")}`]
       : [],
+    // A queue may remember the ids of completed messages, to ignore a repeated enqueue.
     "any kept ids",
   ]);
   return `${counted(queues, "queue")} with ${contents}`;
@@ -248,6 +249,7 @@ function mayCover(prefix: string, range: Range): boolean {
   const tenant = tenantPrefixOf(start);
   // A single key without a tenant isn't a record, but a longer key of the range may have a tenant.
   if (tenant === "") return end !== `${start}\0`;
+  // A range that doesn't end within its first tenant may have the records of other tenants.
   return !end.startsWith(tenant) ||
     overlaps(range, fromLatin1(inTenant(prefix, tenant)));
 }

@@ -2,6 +2,11 @@
  * The types of the parts of a filter. Each has properties that exist only as types, by which
  * TypeScript checks the part against the records (`collections/filter_types.ts`).
  *
+ * In `is({ gte: 3 })`, `Value` is the type of the values with which the field is compared. It is
+ * `never` if TypeScript has nothing to infer it from, and `contains` then takes any text. For a
+ * field with objects, `Value` also includes a `SomeElement` and a `MapMember`, from which the
+ * operators `some` and `at` get their types.
+ *
  * @module
  */
 

@@ -103,6 +103,8 @@ export class LogPositions {
     const { cluster, database } = this.#home;
     if (status.clusterId !== cluster.id) return;
     this.#default.learn(status.defaultAppliedIndex);
+    // A sharded database has no log of its own: each shard has one. And a node that `proxies`
+    // passes the calls on to another node, and may have no replica of this log.
     const isOwnLog = status.databaseId === database.id && status.shards === 0;
     if (isOwnLog && !status.proxies) this.own.learn(status.appliedIndex);
   }
@@ -132,8 +134,9 @@ export class LogPositions {
     if (!position.isFresh && status.proxies && status.leader !== "") {
       await query(status.leader).then((other) => this.learn(other), () => {});
     }
-    // If no node could tell the index, the write goes ahead with the old index. The node's response
-    // then tells the caller what is wrong, for example that the database was replaced.
+    // If no node could tell the index, the write goes ahead with the old index, which `learn(0)`
+    // makes fresh without changing it. The node's response then tells the caller what is wrong, for
+    // example that the database was replaced.
     position.learn(0);
   }
 }
