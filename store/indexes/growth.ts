@@ -7,6 +7,18 @@
  * would refuse ordinary writes long before the quota is reached. So this module computes the
  * entries as the write will. For a key that no index covers, it reads and parses nothing.
  *
+ * An _access_ is one item of a footprint, such as the write of one key. An index has three sorts of
+ * keys that count here:
+ *
+ * - Its _definition_, which is written again when a record first has an array in a field
+ *   (`#bytesToMark`).
+ * - Its _entries_, one for each tuple of a record.
+ * - A _doubt_ for each record that a read may index differently (`doubts.ts`). The doubt's key has
+ *   the record's _kind_: a text with the record's `$v` and its missing fields.
+ *
+ * A _build_ adds the entries of a new index's existing records, in steps. The command that creates
+ * the index makes the first step itself, so the prediction counts that step.
+ *
  * @module
  */
 
@@ -167,7 +179,9 @@ class Predictor {
 
   *#ofStore(access: StoreAccess): Steps<Growth> {
     const { key, value } = access;
-    // A write that keeps the value adds entries, too, if a build hasn't reached the record yet.
+    // The new value is taken to be the current value of the key `from`, followed by `value`. `from`
+    // is the key itself in an append, and the old key in a rename. A write that only keeps the
+    // value, such as `touch`, counts too: it adds entries if a build hasn't reached the record yet.
     const from = access.rewritesValue ? key : access.from;
     if (value === undefined && from === undefined) return NO_GROWTH;
     const head = from === undefined ? NO_BYTES : yield* this.#valueOf(from);
@@ -201,8 +215,9 @@ class Predictor {
   }
 
   /**
-   * The command `noteCheck` with more upgrades makes the first step of a search for doubts
-   * (`doubt_tracking.ts`).
+   * With the command `noteCheck`, a client reports that it has checked an index. If the client has
+   * more upgrades than the index tracks, further records become doubtful, and the command makes the
+   * first step of a search for them (`doubt_tracking.ts`).
    */
   *#ofNote(index: Index, upgrades: number): Steps<Growth> {
     const stored = this.#definitions.get(index);
@@ -295,7 +310,11 @@ class Predictor {
     return counts;
   }
 
-  /** The first record with an array in a field has the definition of the index written again. */
+  /**
+   * The definition of an index notes up to which field its records have had arrays, because queries
+   * must then look out for repeated records. Returns the size of the definition if this record
+   * makes the store write it again, and otherwise 0.
+   */
   #bytesToMark(index: ActiveIndex, arrayFields: number): number {
     const stored = this.#definitions.withId(index.id);
     if (stored === undefined || this.#marked.has(stored)) return 0;

@@ -2,9 +2,10 @@
  * `revert` sets keys back to earlier values. It runs like a transaction, but its keys may have
  * different shard keys, because each key is reverted independently of the others.
  *
- * The command brings that transaction along. It changes each key only if the key's comparison
- * holds, and the store makes that comparison false for a key that was written after `toRevision`.
- * Such a key is "spared". The delete at the end of a TTL doesn't count as a write.
+ * The command brings that transaction along, and `toRevision`, the end of the period whose changes
+ * it takes back. The transaction changes each key only if the key's comparison holds, and the store
+ * makes that comparison false for a key that was written after `toRevision`. Such a key is
+ * "spared". The delete at the end of a TTL doesn't count as a write.
  *
  * @module
  */
@@ -53,6 +54,8 @@ export function defineRevert(
       const revision = mvcc.revision + 1;
       const work = transact.apply(spared, context);
       const result = isSteps(work) ? yield* work : work;
+      // An erased tenant is closed to new keys. In log entries without the rule
+      // `keepsTenantsClosed`, a revert that puts one of its keys opens it again.
       yield* closedTenants.reopenRestored(context.footprint, revision);
       return result;
     },

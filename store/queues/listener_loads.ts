@@ -5,8 +5,15 @@
  * It is only a cache, of the listeners' keys and capacities and of the running messages. Its
  * answers must not depend on anything else, because a replica that has restarted begins without it.
  *
- * `hand_out.ts` explains suspects and how a listener isolates them, and `capacities.ts` explains
- * capacities and credits.
+ * - A message's _head_ is the small part of it that stays in memory (`head.ts`). The head of a
+ *   running message names its listener as its `holder`.
+ * - A _suspect_ is a message whose listeners were lost several times, so it may be what crashes
+ *   them. A listener _isolates_ a suspect by getting no further message while it holds the suspect
+ *   (`hand_out.ts`).
+ * - A listener for all tenants divides its handlers among the shards. Its _capacity_ in a shard is
+ *   how many messages it wants to hold from that shard, counted in _credits_ (`capacities.ts`).
+ * - A message is _planned_ once the current hand-out has chosen its listener. It counts for that
+ *   listener at once, so that the next choice sees the new load.
  *
  * @module
  */

@@ -10,9 +10,15 @@
 
 import type { Key } from "../range.ts";
 
-/** A queue's name never has a zero byte after a slash, so the topics of two queues differ. */
+/**
+ * A queue's path ends with a slash, and never contains a slash followed by a zero byte. So the
+ * first such pair in a topic marks the end of the path, and the topics of two queues differ.
+ */
 export const TOPIC = {
-  /** A listener has messages, or news of its capacity. `holder` is its name: see `listenerOf`. */
+  /**
+   * A listener has got messages, or its stream must report whether a higher capacity would bring
+   * the listener more messages (`capacities.ts`). `holder` is its name: see `listenerOf`.
+   */
   delivered: (queue: Key, holder: string): string => `${queue}\0l${holder}`,
 } as const;
 

@@ -6,6 +6,8 @@
  *
  * Only the leader's proposals depend on the order, so it needn't be the same on all replicas.
  *
+ * The replicas don't compute these times themselves, because their time zone data may differ.
+ *
  * @module
  */
 
@@ -30,6 +32,7 @@ export class UnplannedTimers {
    * Reads the list from its keys. Call it after a restore, which writes keys without this class.
    */
   load(): void {
+    // `add` writes the key anew, so the positions of the rows have the order of the list.
     const records = firstKeys(this.#writer.mvcc, rangeWith(NO_QUEUE))
       .sort((a, b) => a.position - b.position);
     this.#timers = new Set(

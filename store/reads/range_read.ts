@@ -245,6 +245,8 @@ export class RangeReader {
         }
         return (max) => this.#look(query, { keys, max });
       }
+      // The keys don't fit into the memory, so they are sorted in parts, each of which may take all
+      // of that memory. The request's later ranges are then sorted in parts, too.
       this.sortedKeyBytes += LIMITS.sortBytesMax;
     }
     return (max) => this.#sortInParts(query, max);
@@ -288,6 +290,8 @@ export class RangeReader {
         (sortTarget === "value" ? valueBytes / PAGE_BYTES : 0),
       ranksOf: (metas) => this.#ranksOf(metas, query),
     });
+    // As in etcd, a read without a sort order and without filters sorts only the first entries up
+    // to its limit.
     const scannedMax = limit === 0 || needsAll(operation)
       ? Infinity
       : limit + 1;
@@ -302,6 +306,7 @@ export class RangeReader {
     metas: readonly KeyVersion[],
     { at, operation: { sortTarget } }: RangeQuery,
   ): Steps<Uint8Array[] | number[]> {
+    // A read in key order is never sorted here. The test for "key" only narrows the type.
     return sortTarget === "value" || sortTarget === "key"
       ? yield* readValues(metas, { source: this.#source(), at })
       : metas.map((meta) => meta[sortTarget]);

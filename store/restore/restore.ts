@@ -21,6 +21,15 @@
  * databases. A node deletes the files of a discarded restore in steps. In `default`, one SQL
  * statement removes all that was loaded, which blocks the node and may cause an election.
  *
+ * The group `default` has two tasks: it hides and shows the other databases, and it loads its own
+ * keys if the backup has the database `default`. A group that gets no keys has no `revision` in its
+ * `begin`, and no `blocks` in its `commit`. Otherwise, `revision` is where the group's revisions
+ * continue, and `blocks` is the number of its `load` steps. The field `block` numbers these steps,
+ * each of which may have many blocks of versions.
+ *
+ * Two further steps go to `default`: `addUsers` brings the users that don't fit into `commit`, and
+ * `cancel` deletes what unfinished restores have loaded.
+ *
  * @module
  */
 
@@ -190,14 +199,17 @@ export class Restore {
     const existing = databases.flatMap(({ name }) =>
       catalogue.database(name) ?? []
     );
+    // The same step has arrived before.
     if (this.state?.id === id || existing[0]?.restoreId === id) return DONE;
     const used = existing.filter(({ isRestoring }) => !isRestoring)
       .map(({ name }) => `${name} exists`);
+    // The ids of the unfinished restores that this restore replaces.
     const earlier = new Set(existing.map(({ restoreId }) => restoreId));
     if (revision !== undefined) {
       if (revision > REVISION_MAX) {
         return malformed(`revision ${revision} is above ${REVISION_MAX}`);
       }
+      // The "marks", keys that close erased tenants to new keys, don't count as data.
       if (this.isLoading) earlier.add(this.state?.id);
       else if (mvcc.size > closedTenants.marks) {
         used.unshift(`${DEFAULT} has keys`);
@@ -257,7 +269,7 @@ export class Restore {
   /**
    * Removes all versions, messages and leases of the group, and marks it as being loaded by the
    * restore `id`. The group's revision jumps to at least `revisionMin`, above all revisions in the
-   * backup.
+   * backup. With an empty `id`, no restore can go on loading the group.
    */
   #clear(id: string, revisionMin: number): RestoreState {
     const { rows, mvcc, kinds, digest } = this.#store;
@@ -267,6 +279,8 @@ export class Restore {
     const wasUsed = mvcc.revision > EMPTY_STATE.revision ||
       this.#store.state.sequence > EMPTY_STATE.sequence;
     const isReplacing = wasUsed && !this.isLoading;
+    // The store refuses the writes that were first sent before this log index, because they were
+    // meant for the replaced data.
     const replacedIndex = isReplacing
       ? this.#store.state.appliedIndex + 1
       : this.state?.replacedIndex ?? 0;
@@ -293,6 +307,7 @@ export class Restore {
     const { leases, digest, stepBudget } = this.#store;
     const state = this.state;
     if (state?.id !== step.id) return SUPERSEDED;
+    // A repeated step has no effect.
     if (step.block < state.blocks) return DONE;
     if (!state.isLoading) return SUPERSEDED;
     if (step.block > state.blocks) {
@@ -322,6 +337,7 @@ export class Restore {
   }
 
   *#deriveEntries(): Steps<void> {
+    // The position of the row at which the derivation goes on; null once it has finished.
     const { entryCursor: start = 1 } = this.state!;
     if (start === null) return;
     this.#derivation ??= new Derivation(this.#store);
@@ -430,6 +446,7 @@ export class Restore {
     if (databases.some((database) => database?.restoreId !== id)) {
       return SUPERSEDED;
     }
+    // The same step has been applied before.
     if (!(state?.isLoading ?? databases[0]?.isRestoring)) return DONE;
     if (state !== null && state.blocks !== blocks) {
       return malformed(`${state.blocks} of ${blocks} blocks were loaded`);
