@@ -25,6 +25,7 @@ const COLUMN_BYTES = 16;
  */
 export function copyWithoutKeyIndex(path: string, targetPath: string): void {
   translateErrors(path, () => {
+    // `openDatabase` creates the tables of a new file, and begins a transaction.
     using source = openDatabase(path, { cacheBytes: MIB });
     using target = openDatabase(targetPath, { cacheBytes: MIB });
     const tables = target.prepare(
@@ -39,6 +40,7 @@ export function copyWithoutKeyIndex(path: string, targetPath: string): void {
         throw corruptError(path, `a row of table ${table} is unreadable`);
       }
     }
+    // This row describes the pages of the key index, which the copy doesn't have.
     target.exec("DELETE FROM state WHERE name = 'index'");
     target.exec(`PRAGMA user_version=${pragmaOf(source, "user_version")}`);
     target.exec("COMMIT");

@@ -70,6 +70,7 @@ export class BackgroundLag {
     const { clock: { wallMs }, logClock: { timeMs } } = this.#options;
     const store = this.#options.store();
     const [unplanned] = store.timers.unplannedSchedules();
+    // While a restore loads keys, nothing expires and no timer runs, so nothing is late.
     const lagOf = (nowMs: number, dueMs = Infinity) =>
       store.restore.isLoading ? 0 : Math.max(0, nowMs - dueMs);
     const lagsMs: Record<string, number> = {
@@ -90,14 +91,18 @@ export class BackgroundLag {
     const { store, disk, rowRemoval, isReviewingSchedules } = this.#options;
     const { indexWork, ownership: { shard }, queues, usage } = store();
     return {
+      // A lease has ended, but some of its keys aren't deleted yet.
       lease_keys: store().leases.ending !== undefined,
       schedule_review: isReviewingSchedules(),
+      // A change of a declaration hasn't reached the queues of all tenants yet.
       queue_sweep: queues.isSweeping,
       index_build: indexWork.hasBuilds,
       index_drop: indexWork.hasDiscarded,
       trimming: shard !== null && shard.trimCursor !== null,
+      // The store is still counting its contents, as a shard does after a split.
       census: !usage.isCounted,
       compaction: rowRemoval.isRunning,
+      // The timeline or the log of messages is above its size limit, and awaits pruning.
       backup_logs: disk.rows.areBackupLogsTooLong,
     };
   }

@@ -87,7 +87,12 @@ export class Quiescence {
     return this.#isQuiescent;
   }
 
-  /** Without heartbeats, the leader would refuse the next write because of disks that were full. */
+  /**
+   * A follower tells its leader in heartbeat replies whether its disk is full. A quiescent follower
+   * gets no heartbeats, so it sends its last reply again when its space changes. Otherwise, the
+   * leader would refuse the next write because of disks that are no longer full. A leader that must
+   * hand over because its own disk is full wakes up here, too.
+   */
   #checkSpace(): void {
     const { leadership, outputs } = this.#options;
     const report = leadership.correctReport();
@@ -124,8 +129,9 @@ export class Quiescence {
   }
 
   /**
-   * Call before a use that leaves the group quiescent, but needs its clocks, such as a stale
-   * read.
+   * Call before a use that leaves the group quiescent, but needs its clocks, such as a stale read.
+   * The node may have stopped ticking an idle replica (`../replicas/dormancy.ts`), and `rouse`
+   * makes the node resume these ticks.
    */
   noteUse(): void {
     if (this.#isQuiescent) this.#options.outputs.rouse?.();

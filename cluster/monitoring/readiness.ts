@@ -31,7 +31,10 @@ export interface DataComparison {
    * majority agrees.
    */
   readonly verdict: StateVerdict;
-  /** True if the replica must not serve clients. */
+  /**
+   * True if the replica must not serve clients: it is in the minority, or the verdict is
+   * "undecided" and its data differs from the leader's data.
+   */
   readonly isDiverged: boolean;
 }
 
@@ -179,6 +182,7 @@ export function willVote(
     & Omit<MemberFacts, "hasCaughtUp">
     & { readonly configuration: Configuration },
 ): boolean {
+  // Only a learner of a settled configuration can be known to stay a learner.
   if (isJoint(configuration) || !configuration.learners.includes(member)) {
     return true;
   }

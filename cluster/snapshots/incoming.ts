@@ -8,6 +8,11 @@
  * doesn't spread. If the copy is damaged, the sender verifies its own file. The replica keeps its
  * own term and vote. After a restart of this node, the transfer begins at the first byte.
  *
+ * ```text
+ *             last byte         verified           Raft accepts it
+ *   receiving ────────▶ loading ───────▶ delivered ──────────────▶ installing
+ * ```
+ *
  * @module
  */
 
@@ -188,6 +193,7 @@ export class IncomingSnapshots {
       return ACCEPTED;
     }
     if (current !== null) {
+      // A new offer of the same sender means that the sender has given up its earlier snapshot.
       const isGivenUp = current.from === from ||
         ++current.silence.offers > OTHER_OFFERS_MAX;
       if (!isGivenUp || current.state !== "receiving") {
@@ -203,6 +209,8 @@ export class IncomingSnapshots {
         `bytes of free disk space, and has ${freeBytes}`;
       return { verdict: "refused", reason };
     }
+    // An offer has no index until its sender begins to make the file. Such an offer only asks
+    // whether this replica would take the snapshot, and reserves nothing.
     if (index === undefined) return ACCEPTED;
     this.#transfer = {
       from,
@@ -244,6 +252,7 @@ export class IncomingSnapshots {
       from: transfer.from,
       reason,
     });
+    // The verdict "unusable" says that the copy is damaged, so the sender verifies its own file.
     const verdict = code === "MALFORMED" ? "unusable" : "refused";
     this.#failed = { id: transfer.id, verdict, reason };
     this.#answer(transfer, this.#failed);

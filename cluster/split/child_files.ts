@@ -13,6 +13,10 @@
  * split entry, the node _adopts_ the standby: it becomes the child's file. A `Handover` is the
  * parent's record of the child that its replicas must create.
  *
+ * In the node's list of replicas, a replica is _placed_ if the catalogue wants it on this node, and
+ * _created_, or _listed_, once the node has durably added it to that list. A standby is _lost_ if
+ * it can't follow its parent any more, as when a snapshot has replaced the parent's store.
+ *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
  */
@@ -260,6 +264,7 @@ export class ChildFiles {
         this.#loaders.set(child, loader);
       }
     }
+    // The catalogue is stored first, so that a crash can't leave it older than the list.
     const isListed = isWanted && this.#mayList(child) &&
       (yield* list.storeCatalogue()) && (yield* list.add(child, founder.id));
     this.#completing.delete(child);
