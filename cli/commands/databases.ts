@@ -4,6 +4,9 @@
  * A _draining_ node is one from which the cluster moves the replicas away (`dkv member drain`).
  * `dkv status` and `dkv member` also use the functions that this module exports.
  *
+ * In the cluster's list, a database that isn't sharded has one element in `shards`. `default` has
+ * none, because every node stores it.
+ *
  * @module
  */
 

@@ -55,8 +55,8 @@ export async function runImport(cli: ImportInvocation): Promise<number> {
   using stop = new StopSignals();
   let signals = 0;
   stop.onSignal((signal) => {
-    // After the first signal, wait for the transactions in flight; exit immediately on the
-    // second.
+    // After the first signal, wait for the transactions in flight. Exit immediately on the second
+    // signal, unless that would also end dkv's interactive shell.
     if (++signals > 1 && !cli.shell) Deno.exit(exitCodeOf(signal));
   });
   // True until the first record is about to be written. An error before that needs no hint on how
@@ -87,6 +87,8 @@ export async function runImport(cli: ImportInvocation): Promise<number> {
       progress.update(writer.records, source.fraction);
     });
     await writer.finish();
+    // The records that an index has refused get another try, because later lines may have freed
+    // their unique values.
     const refused = stop.received ? [] : await writer.writePostponed();
     const seconds = progress.end();
     if (stop.received !== null) {
@@ -99,6 +101,7 @@ export async function runImport(cli: ImportInvocation): Promise<number> {
     await cli.print({ records, seconds, ...refusedJson(refused) }, text);
     for (const warning of writer.warnings()) note(`dkv: ${warning}`);
     noteRefused(refused);
+    // `notFound` is also the exit code for a condition that didn't hold.
     return refused.length > 0 ? EXIT.notFound : EXIT.done;
   } catch (error) {
     if (isFirst) throw error;
@@ -219,6 +222,7 @@ async function continueAfter(
   try {
     if (isUnused) return await raiseUnusedShards(client, raised);
   } catch (error) {
+    // REVISION_FUTURE means that a program has just written a key, so the database is used now.
     if (hasCode(error, "PERMISSION_DENIED")) {
       obstacle = "this user doesn't administer the cluster";
     } else if (!hasCode(error, "REVISION_FUTURE")) throw error;

@@ -41,13 +41,14 @@ export const NODE_VARIABLES: Readonly<Record<string, string>> = {
  *   buffers toward the next collection, so with a heap of 30 MB, marking took a third of a leader's
  *   CPU time during large responses. Together with the thresholds above, the flag made lists of
  *   1 MB twice as fast. A busy node with few keys has up to 80 MB more resident memory for it.
- * - The next three flags make V8 use its quick optimizer, Maglev, ten times sooner, and its best
- *   optimizer, TurboFan, three times sooner. A single call runs about a thousand small functions
- *   once each, and V8 counts for each function by itself. So a node with few requests would
- *   otherwise stay slow for minutes. The price is more CPU time in a node's first seconds.
- * - The last two flags give each optimizer one thread. With more, the compilers of new nodes take
- *   all cores of a small machine, and calls wait for tens of milliseconds. Less inlining would
- *   shorten the compilations, too, but makes warm nodes no faster, and some bulk work slower.
+ * - `invocation-count-for-*` and `minimum-invocations-after-ic-update` make V8 use its quick
+ *   optimizer, Maglev, ten times sooner, and its best optimizer, TurboFan, three times sooner. A
+ *   single call runs about a thousand small functions once each, and V8 counts for each function by
+ *   itself. So a node with few requests would otherwise stay slow for minutes. The price is more
+ *   CPU time in a node's first seconds.
+ * - `concurrent-*-max-threads` gives each optimizer one thread. With more, the compilers of new
+ *   nodes take all cores of a small machine, and calls wait for tens of milliseconds. Less inlining
+ *   would shorten the compilations, too, but makes warm nodes no faster, and some bulk work slower.
  */
 export const NODE_V8_FLAGS: string = V8_FLAGS.trim();
 

@@ -70,6 +70,7 @@ export class Ports {
     this.#options = options;
     this.#certificate = options.certificate;
     this.server = this.#makeServer();
+    // With `isBrief`, calls wait for the APIs instead of being refused.
     this.server.setNotReady(`${options.id} is starting`, { isBrief: true });
     this.#http = this.#makeRoutes();
   }
@@ -98,6 +99,7 @@ export class Ports {
             logger.warn(`waiting: ${error.message}`);
           }
           logged = error.message;
+          // This wait may be long, so calls are refused from now on.
           this.server.setNotReady(`${id} is starting`);
           onWaiting();
           await new Promise((resolve) => setTimeout(resolve, LISTEN_RETRY_MS));
@@ -145,6 +147,7 @@ export class Ports {
       resources: new NodeResources(scheduler, memoryLimitOf(config.settings)),
       counts: monitor.counts,
       priority: PEER_SERVICE,
+      // The server opens this path to find out how many file descriptors are free.
       readable: directory,
       tls: this.#certificate,
       proxyTo: (call) => this.apis?.proxyTo(call) ?? null,
@@ -190,6 +193,8 @@ export class Ports {
       config,
       isSecure: this.#certificate !== null,
       gateway: whenServing(({ etcd }) => guarded(etcd.gateway)),
+      // Deno KV isn't `guarded`: its requests always need a token, and the public token for
+      // development isn't valid behind a proxy.
       denoKv: whenServing(({ denoKv }) => (request) => denoKv.route(request)),
       web: whenServing(({ grpc }) => guarded(grpc.web)),
       console: consoleFiles(),

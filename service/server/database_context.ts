@@ -2,6 +2,10 @@
  * Finds the services of the database that a call goes to, as the context of its handler
  * (`contexts.ts`).
  *
+ * A call may name its database, and may also state the database's _id_, such as `shop/17`. The id
+ * tells the database from earlier and later databases with the same name (`../database_id.ts`).
+ * Handlers that serve the whole cluster have no `inDatabase` in their context, and ignore both.
+ *
  * @module
  */
 
