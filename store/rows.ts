@@ -78,7 +78,7 @@ export interface LeaseRow {
   /** The id of the lease, or of a renewal (`store/deadlines/renewals.ts`). Never a deadline. */
   readonly lease: bigint;
   readonly ttlMs: number;
-  /** The log time at which the lease expires. */
+  /** The log time at which the lease expires. For a renewal, the Unix time of its deadline. */
   readonly deadlineMs: number;
   /**
    * The hash position of the shard key to which the lease is bound, if it is. Backups don't have

@@ -307,8 +307,8 @@ export class Shards {
     }
     await this.#followSplit(shard, deadline);
     const heirs = hash === null ? this.#heirsOf(shard) : [this.#newestAt(hash)];
-    // `hasTurn` marks a step of a call that has begun, which even a closing client still sends.
-    const rest = { ...options, ...deadline.left(), hasTurn: true };
+    // Even a closing client still sends the rest of a call that has begun.
+    const rest = { ...options, ...deadline.left(), continuesCall: true };
     const calls = heirs.map((heir) =>
       this.#follow(heir, { hash, options: rest }, call)
     );

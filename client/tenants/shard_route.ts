@@ -100,8 +100,8 @@ export class ShardRoute implements ListenerRoute {
     return this.#shard.endpoints
       .write(KEY_VALUE_TRANSACT, { compares: [], then, else: [] }, {
         signal,
-        // This write takes no turn. The flag only makes a client that is closing still send it.
-        hasTurn: true,
+        // The listener has begun earlier, so a client that is closing still sends this write.
+        continuesCall: true,
       });
   }
 

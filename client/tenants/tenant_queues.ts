@@ -297,7 +297,7 @@ export class TenantQueues<
       ({ shards }, deadline) =>
         writeInEveryShard(
           shards,
-          { ...deadline.left(), hasTurn: true },
+          { ...deadline.left(), continuesCall: true },
           ({ endpoints }, left) =>
             endpoints.write(KEY_VALUE_TRANSACT, request, left),
         ),

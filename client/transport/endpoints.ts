@@ -45,10 +45,10 @@ export interface RetryOptions extends CallOptions {
   /** Replaces the timeout of the first attempt, for calls that are expensive to repeat. */
   readonly firstAttemptMs?: number | undefined;
   /**
-   * True for a step of a write that has its turn (`waiting/turns.ts`). A closing client still sends
-   * it.
+   * True for a step of a call that has begun earlier. A closing client refuses new calls, but still
+   * sends such steps.
    */
-  readonly hasTurn?: boolean;
+  readonly continuesCall?: boolean;
   /**
    * True if the call waits while too many others are in flight (`slots.ts`). That is the
    * default for `read`, and in `call` and `write`. Renewals of leases and streams never wait.
@@ -121,7 +121,7 @@ export class Endpoints extends NodeChoice {
     options: WriteOptions,
   ): Promise<Result> {
     const { connections } = this;
-    if (connections.isClosing && !options.hasTurn) {
+    if (connections.isClosing && !options.continuesCall) {
       return Promise.reject(closedError());
     }
     const deadline = new Deadline(options, connections);

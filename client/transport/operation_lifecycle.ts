@@ -55,7 +55,7 @@ export interface SubmitOptions<Response, Result> extends CallOptions {
    * True for a step of a call that has begun earlier (`client/waiting/turns.ts`). A closing client
    * refuses new calls, but still sends such steps.
    */
-  readonly hasTurn?: boolean;
+  readonly continuesCall?: boolean;
   /**
    * Turns the node's response into the caller's result. Doing that in a `then` would cost each call
    * another promise.
