@@ -78,7 +78,7 @@ export function exportLines(
         })
       );
     }
-    // Even an export without keys has two lines.
+    // A failed export writes nothing, and a pipe hides its exit code.
     if (lastLine === 0) throw new LineError(1, EMPTY_INPUT);
     atLine(lastLine, () => checksum?.end());
   };
