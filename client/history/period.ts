@@ -41,8 +41,8 @@ export function turnPage(period: Period, next: Uint8Array): void {
 
 /**
  * The time at which to find the first revision of a period that begins at `time`. The state at
- * `time` itself includes all writes of that millisecond. So the period would miss a write that a
- * program has made right after it has read the clock.
+ * `time` itself includes all writes of that millisecond. A period that began with that state would
+ * miss a write that a program has made right after reading the clock.
  *
  * @internal
  */

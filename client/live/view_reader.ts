@@ -168,8 +168,8 @@ export class ViewReader implements SharedReader {
   }
 
   /**
-   * Asks the store for the current revision, in one request with the run's first read. If the view
-   * has kept an answer to that read, which may still be right, a cheap probe replaces the read.
+   * Asks the store for the current revision, in one request with `read`. If the view has kept an
+   * answer to that read, which may still be right, a cheap probe replaces the read.
    */
   #pinItself(
     read: Operation,
@@ -332,7 +332,7 @@ export class ViewReader implements SharedReader {
       if (kept !== undefined) return this.#keep(id, kept) as Answer;
     }
     const { answer, bytes, hasTtl } = await this.#share(read);
-    // An answer that shows a TTL isn't kept, because no watch tells of a renewal either.
+    // An answer that shows a TTL isn't kept, because no watch tells of the TTL's renewal.
     const reads = !hasTtl && !hidesKeys && read.readsOf?.(answer);
     if (!reads) return answer;
     const kept = {

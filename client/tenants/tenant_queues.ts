@@ -5,9 +5,6 @@
  * get the messages that no tenant's own listener takes. Any shard may have tenants, so each shard
  * gets the declaration.
  *
- * A job whose listeners are lost again and again may be what crashes them, so the store lets such a
- * job run alone on a listener (`store/queues/hand_out.ts`).
- *
  * @module
  */
 

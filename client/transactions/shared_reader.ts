@@ -39,8 +39,9 @@ export interface OwnPin {
 export interface SharedReader
   extends Pick<Requests, "get" | "count" | "list" | "query"> {
   /**
-   * Chooses the revision of the run. `read` is the run's first read, which the reader may send in
-   * the same request. The result has no answer to `read`: the run asks for that afterwards.
+   * Chooses the revision of the run. The reader may send `read` in the same request. `read` is the
+   * run's first get or query, or a list of one key if the run begins with a list, a count or a
+   * scan. The result has no answer to `read`: the run makes its first read afterwards.
    */
   pin(read: Operation, own: OwnPin): Promise<SnapshotResult>;
   /** Makes one call of a scan without totals, unless another view has made the same call. */
