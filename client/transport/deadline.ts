@@ -71,7 +71,7 @@ export class Deadline extends Timeout {
     this.#describe = options.describe;
   }
 
-  /** {@linkcode wait} has a timer outside of any line, so a line must report its progress. */
+  /** {@linkcode wait} has a timer outside of any line, which must learn when the call moves up. */
   override get isWatched(): boolean {
     return true;
   }

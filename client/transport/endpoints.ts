@@ -107,7 +107,8 @@ export class Endpoints extends NodeChoice {
     const { readOnce } = this.connections;
     const { write, timeoutMs, signal } = options;
     // Only the client for a page such as the console sets `readOnce` (`../admin/single_node.ts`).
-    // That client has one node, and must show an outage at once, so its reads get one attempt.
+    // That client has one node, and must show an outage at once, so a read without a `timeoutMs`
+    // gets one attempt.
     if (!readOnce || write || timeoutMs) return this.#admit(attempt, options);
     return readOnce(() => {
       signal?.throwIfAborted();
@@ -224,8 +225,8 @@ export class Endpoints extends NodeChoice {
       const reason = signal?.aborted
         ? signal.reason
         : withCaller(explain(error));
-      // Once a later write has told the store of this, the store refuses the lost attempts. They
-      // could otherwise replace the value of that later write.
+      // Later writes tell the store that a write was given up, and the store then refuses the lost
+      // attempts. A lost attempt could otherwise replace the value of a later write.
       if (maybeApplied) this.session.giveUp();
       throw finalError(reason, { maybeApplied });
     }

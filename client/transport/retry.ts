@@ -140,8 +140,8 @@ export function afterFailure(error: DkvError, call: FailedCall): RetryDecision {
 }
 
 /**
- * True if the error proves that no copy of the write has had an effect, or ever will. An error
- * `isStored` if the store keeps it as the result of the write, so that no later copy is applied.
+ * True if the error proves that no copy of the write has had an effect, or ever will. With
+ * `isStored`, the store keeps the error as the result of the write, and so applies no later copy.
  */
 function refusesEveryCopy(error: DkvError): boolean {
   return error.noEffect && (error.isStored || dependsOn(error) === "request");

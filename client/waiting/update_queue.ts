@@ -64,8 +64,8 @@ export class QueuePlace {
   readonly #queue: UpdateQueue;
   readonly #ticket: Ticket;
   /**
-   * If the first update keeps its slot for this long, a waiting update takes the slot. An update
-   * that hangs would otherwise make the updates behind it time out.
+   * After an update has waited this long without progress of the queue, such as in an outage, it
+   * takes the slot. An update that hangs would otherwise make the updates behind it time out.
    */
   readonly #takeOverMs: number;
 

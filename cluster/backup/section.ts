@@ -207,7 +207,7 @@ function begin(
 
 /**
  * What a section says about the splits of its shard. `heldChild` is the child of the last split,
- * until the shard begins to trim the child's keys.
+ * until the shard begins to delete the child's keys.
  */
 function splitFields(
   { shard }: StoreState,
