@@ -135,7 +135,7 @@ async function readEntry(
 
 /**
  * The folders and keys that the user's roles allow reading. The tree shows them as its top level if
- * the user may not browse the whole database. Their sizes are unknown, so they have 0 keys.
+ * the user may not browse the whole database. Their sizes are unknown, and are given as 0.
  */
 async function permitted(
   { name }: DatabaseInfo,

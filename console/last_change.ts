@@ -76,8 +76,8 @@ interface Query {
   /** The size of the smallest batch. */
   readonly min: Size;
   /**
-   * Its revision is 0 if the keys can be in several shards, and its time then stands for the write.
-   * Its time is null if the history no longer knows it.
+   * The write's revision is 0 if the keys can be in several shards, and the time then identifies
+   * the write. The time is null if the history no longer has it.
    */
   readonly write: WriteTime;
 }

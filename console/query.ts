@@ -347,7 +347,7 @@ async function deleteRecords(
   const { nowMs: atMs, revision } = await history.bounds({ ...keys, signal });
   const progressAt = (deleted: number, untilMs?: number): Progress => ({
     done: `${counted(deleted, "record")} deleted`,
-    // `isExact` is false if the outcome of a batch is unknown, so that it may have deleted records.
+    // `isExact` is false if one more batch has an unknown outcome, and so may have deleted records.
     wayBack: (isExact) =>
       (deleted > 0 || !isExact) &&
       wayBackOfDelete({ database, prefix, atMs, revision, untilMs }),

@@ -135,7 +135,7 @@ export class ReadRounds {
 
   /**
    * True if a member was in the majority that the last call of {@linkcode takeConfirmed} found. The
-   * leader sends the next rounds only to these members, apart from its regular heartbeats.
+   * leader normally sends the next rounds only to these members, apart from its regular heartbeats.
    */
   hasConfirmed(member: MemberId): boolean {
     return (this.#replied.get(member) ?? 0) >= this.#confirmed;

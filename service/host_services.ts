@@ -101,7 +101,7 @@ function openServices(
   const catalogue = () => host.replicas.defaultGroup.catalogue;
   const shared = {
     settings: config.settings,
-    // While authentication is disabled, an exposed node serves only the certificate of root.
+    // Without authentication, an exposed node serves only clients with root's certificate.
     isExposed: !config.isInsecure && !isLocal(nodeOf(config, id)),
     audit,
   };

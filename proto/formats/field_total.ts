@@ -19,7 +19,7 @@ import { DATE_TYPE, preferredOf, SortableValue } from "./sortable_value.ts";
 export interface FieldTotalMessage {
   /** The exact sum is `integerSum` plus `otherSum`. */
   readonly integerSum: string;
-  /** Set unless all numbers are integers. */
+  /** Set if any number is a decimal, or isn't an integer. */
   readonly otherSum?: string | undefined;
   readonly min?: string | undefined;
   readonly max?: string | undefined;

@@ -50,8 +50,8 @@ export interface FilterMessage extends Conditions {
     readonly plan?: PlanMessage | undefined;
   } | undefined;
   /**
-   * Set if the client's upgrades or defaults can make a read differ from the stored record. The
-   * node then leaves the records that may differ to the client, which tests them itself.
+   * Set by each scan of a collection, whose upgrades or defaults can make a read differ from the
+   * stored record. The node leaves the records that may differ to the client, which tests them.
    */
   readonly form?:
     | { readonly upgrades: number; readonly hasDefaults: boolean }

@@ -291,7 +291,7 @@ async function write(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
     {
       caller: call.caller,
       timeoutMs: WRITE_WAIT_MS,
-      // The write keeps the client's address, for the audit log, but not its cancellation.
+      // The write keeps the client's address, for `dkv top`, but not its cancellation.
       reader: detached(call.reader),
     },
   );

@@ -64,7 +64,7 @@ export function makeEtcdContext(
     if (known !== undefined) return known;
     const { clusterId: random } = admin;
     const made = hashId([config.cluster, random, service.replica.id]);
-    // The random id is empty until the first leader has written it, so that hash must not be kept.
+    // The random id is empty until the first leader has written it. Until then, keep no hash.
     if (random !== "") clusterIds.set(service, made);
     return made;
   };

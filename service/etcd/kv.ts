@@ -104,8 +104,8 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
     if (revision < 0 || (revision === 0 && compactRevision > 0)) {
       throw new EtcdError("REVISION_COMPACTED");
     }
-    // Revision 0 compacts nothing, so the call only waits until this replica is up to date. Any
-    // user may `look`.
+    // Revision 0 compacts nothing, so the call only waits until this replica is up to date.
+    // Every user has the access "look".
     if (revision === 0) await service.admit({ type: "look" }, options);
     else await service.maintenance.compact({ revision }, options);
     if (physical) await service.maintenance.waitForCompaction(options);

@@ -12,7 +12,8 @@
  * linearizable read. By the end of that round trip, the node has also read the cancellation.
  * `late_unlock.ts` covers an `Unlock` whose cancellation never arrives.
  *
- * A cancelled call ends with etcd's error `watchCanceled`, whose gRPC status is CANCELLED.
+ * A `Lock`, `Unlock` or `Campaign` that notices its cancellation ends with etcd's error
+ * `watchCanceled`, whose gRPC status is CANCELLED.
  *
  * @module
  */
