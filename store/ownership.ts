@@ -3,8 +3,8 @@
  * each must hide and protect the "foreign" state, which the other shard owns now.
  *
  * A _position_, here, is the number that the hash of a shard key gives to its keys, and a shard
- * owns a range of positions (`proto/formats/shard_layout.ts`). The shard has foreign keys while its
- * `trimCursor` isn't null, and in its history before `trimmedRevision`.
+ * owns a range of positions (`proto/formats/shard_layout.ts`). The shard may have foreign keys
+ * while its `trimCursor` isn't null, and in its history before `trimmedRevision`.
  *
  * A call states how many shards its client knows. The caller is "stale" if this shard has split
  * since, which means that the number is below the shard's `shardsMin`. A stale caller can write

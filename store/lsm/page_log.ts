@@ -23,7 +23,7 @@ const IDS_PER_LOG = 2 ** 48;
 
 /**
  * A new log. The logs of a file are numbered from 1. Their pages have negative ids, so that the
- * pages of the trees' B-trees (`run.ts`) come last in their table, where SQLite inserts fastest.
+ * pages of runs (`run.ts`) come last in their table, where SQLite inserts fastest.
  */
 export function emptyLog(number: number): LogState {
   return { first: -number * IDS_PER_LOG, end: -number * IDS_PER_LOG };

@@ -164,7 +164,7 @@ export class StoredItem implements Item {
     const { versions, overflows } = this.list();
     for (let at = overflows.length - 1; at >= 0; at--) {
       // The revision of the version that follows the page. All versions in the page are older: only
-      // entries of indexes change twice in one revision, and their tree is never read this way.
+      // entries of indexes change twice in one revision, and no entry is ever read this way.
       const nextRevision = overflows[at - 1]?.oldestRevision ??
         versions.at(-1)!.modRevision;
       if (nextRevision <= revision) continue;

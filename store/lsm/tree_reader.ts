@@ -100,10 +100,10 @@ export class TreeReader {
   }
 
   /**
-   * The newest version of a key; null if there is none, or if either Bloom filter misses the key.
-   * Runs have a filter of keys, which {@linkcode at} trusts, and a filter of prefixes, which a
-   * visit trusts (`bloom_filter.ts`). The check of all keys (`../key_index/key_sum.ts`) uses this
-   * method, and would spend most of its time on real visits.
+   * The newest version of a key; null if there is none. Runs have a Bloom filter of keys, which
+   * {@linkcode at} trusts, and a filter of prefixes, which a visit trusts (`bloom_filter.ts`). This
+   * method trusts both, so a filter that lacks the key gives null or an older version. The check of
+   * all keys (`../key_index/key_sum.ts`) uses it, and would spend most of its time on real visits.
    */
   newestByBothFilters(key: Key): KeyVersion | null {
     for (const { layer, start } of this.layers) {
@@ -207,7 +207,7 @@ export class TreeReader {
     let { start: low, end: high } = span;
     let keysFromLow = rank;
     for (const { layer, start } of this.layers.toReversed()) {
-      // `bisect` is a binary search over the layer's keys, which true directs to the later keys.
+      // `bisect` is a binary search over the layer's keys. Returning true turns it to later keys.
       layer.bisect((key) => {
         if (key <= low || key < start) return true;
         if (key < high) {

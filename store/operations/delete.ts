@@ -42,8 +42,8 @@ export const DELETE: OperationDefinition<DeleteRequest> = {
   apply(request, execution) {
     const range = targetOf(request);
     const { returnPrevious } = request;
-    // The later operations of the transaction are checked before this delete has happened. They
-    // must know of it, for example because it frees values in unique indexes.
+    // The whole transaction is checked before this delete happens. The checks must know of the
+    // delete, for example because it frees values in unique indexes.
     execution.announceDelete(range);
     if (returnPrevious && execution.mayReturnForeign(range)) {
       return prepareAmongForeign(request, execution);
@@ -71,7 +71,7 @@ function changeOf(
 ): PreparedChange {
   const { keys, mvcc, revision } = execution;
   const range = targetOf(request);
-  // With `deferred`, the result has a query instead of the entries, which the client's node runs.
+  // With `deferred`, the result has no entries, but a query by which the client's node reads them.
   const resultOf = (
     { entries: previous, deferred }: Selected,
     deleted: number,

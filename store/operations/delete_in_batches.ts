@@ -5,8 +5,8 @@
  * deleted.
  *
  * The first batch, whose `sinceRevision` is 0, tries to delete the whole range, so that a small
- * range disappears in one revision. A transaction's limits apply to that attempt. If the range
- * exceeds them, the command deletes an ordinary batch instead of failing.
+ * range disappears in one revision. If the range has more than `singleBatchKeysMax` keys, or
+ * exceeds the limits of a transaction, the command deletes an ordinary batch instead of failing.
  *
  * @module
  */

@@ -16,7 +16,8 @@ export const RESTORE: CommandDefinition<Restore, "done"> = {
     type: "administer",
     action: "restore a backup",
     grows: step.type !== "cancel",
-    // The leader refuses such a step while a node is close to the limit of its disk or memory.
+    // The leader refuses such a step while a node is close to the limit of its disk. If the step
+    // loads messages, the limit of the node's memory counts, too.
     needsHeadroom: "needsHeadroom" in step && step.needsHeadroom === true,
     loadsMessages: step.type === "load" && step.messages.length > 0,
   }),

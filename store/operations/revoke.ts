@@ -43,7 +43,7 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
 };
 
 /**
- * Counts the keys of a lease that a split has given to another shard, which the result leaves out.
+ * Counts the lease's keys that a split has given to another shard. `deleted` leaves these keys out.
  * A lease with a `position` is bound to one shard key. Only a lease from the backup of an old
  * release can have keys in several shards.
  */

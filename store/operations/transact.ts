@@ -139,8 +139,8 @@ function* areAllTrue(
     if (!holds) return false;
   }
   // Unchanged index entries prove nothing about a new doubtful record, which a read may index
-  // differently from the store. So the transaction fails unless `check`, which says what the client
-  // has examined itself, covers all doubtful records of the index.
+  // differently from the store. So a comparison may have a `check`, which says what the client has
+  // examined itself. The transaction then fails if the index has unchecked doubtful records.
   for (const { queried } of compares) {
     if (queried?.check === undefined) continue;
     if (meter(KINDS_PASSED_MAX * WORK.lookup)) yield;

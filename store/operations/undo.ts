@@ -63,8 +63,8 @@ export function defineUndo(
       if (!Array.isArray(writes)) return writes;
       const work = transact.apply(transactionOf(writes), context);
       const result = isSteps(work) ? yield* work : work;
-      // An erased tenant may be "closed" to new keys. An undo that brings its keys back can open it
-      // again (`../deletes/closed_tenants.ts`).
+      // An erased tenant is closed to new keys (`../deletes/closed_tenants.ts`). In log entries
+      // without the rule `keepsTenantsClosed`, an undo that puts one of its keys opens it again.
       yield* closedTenants.reopenRestored(context.footprint, revision + 1);
       // The session of the client would keep thousands of results that nobody needs.
       return result.type === "transact" ? { ...result, results: [] } : result;

@@ -154,8 +154,8 @@ export class Declarations {
       const { rateLimit } = this.#settings.of(queue);
       if (rateLimit) countDeliveries(queue.state, rateLimit, { nowMs, count });
     }
-    // An unfinished search or sweep sets the queue's timer to now, so that the work goes on even if
-    // no command arrives.
+    // An unfinished search or sweep sets the declaration's timer to now, so that the work goes on
+    // even if no command arrives.
     if (backlog.isCutShort || state.sweepStart !== "") state.wakeAtMs = nowMs;
     return { assignments, visited: backlog.visited.keys() };
   }
