@@ -184,7 +184,7 @@ export class SqliteRows implements Rows {
     this.#timeline.add({ type: "removeLease", lease });
   }
 
-  /** Notes the renewal of a TTL for backups. It has no row, because the key index stores it. */
+  /** Notes the renewal of a TTL only for backups, because the key index stores the renewal. */
   logRenewal(row: LeaseRow): void {
     this.#timeline.add({ type: "putLease", row });
   }

@@ -56,8 +56,8 @@ export function* verifySteps(db: DatabaseSync, path: string): Steps<void> {
   const problem = integrityProblem(db);
   if (problem !== null) throw corruptError(path, problem);
   yield;
-  // The redo log would record statements that write, so it stays empty. The functions that decode
-  // a row, such as `recordOf`, throw if its checksum is wrong.
+  // The redo log stays empty, because the verification writes nothing. The functions that decode a
+  // row, such as `recordOf`, throw if the row's checksum is wrong.
   const sql = prepareStatements(db, new RedoLog());
   for (const name of SAVED_NAMES) readSaved(sql, { name, path });
   yield* new VersionTable(sql, { path }).verify();

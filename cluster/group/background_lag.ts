@@ -70,7 +70,7 @@ export class BackgroundLag {
     const { clock: { wallMs }, logClock: { timeMs } } = this.#options;
     const store = this.#options.store();
     const [unplanned] = store.timers.unplannedSchedules();
-    // While a restore loads keys, nothing expires and no timer runs, so nothing is late.
+    // While a restore loads keys, no key or lease expires and no timer runs, so none is late.
     const lagOf = (nowMs: number, dueMs = Infinity) =>
       store.restore.isLoading ? 0 : Math.max(0, nowMs - dueMs);
     const lagsMs: Record<string, number> = {

@@ -74,7 +74,7 @@ export class ForwardedProposals {
       () => ({ floor: 0, ids: new Set() }),
     );
     seen.floor = Math.max(seen.floor, settledBelow);
-    // The set is in the order of arrival, so an id that has arrived late is only forgotten later.
+    // The set is in the order of arrival, so a low id stays until the ids before it are forgotten.
     for (const id of seen.ids) {
       if (id >= seen.floor) break;
       seen.ids.delete(id);

@@ -101,7 +101,7 @@ export interface CycleHooks {
   readonly isQuotaUsedUp: () => boolean;
   readonly hasBytesQuota: () => boolean;
   readonly isQuotaTight: () => boolean;
-  /** True while this replica leads, and must review its cron schedules or has overdue ones. */
+  /** True while this replica leads, and must review its cron schedules or may have overdue ones. */
   readonly isReviewingSchedules: () => boolean;
 }
 

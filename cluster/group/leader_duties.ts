@@ -5,7 +5,7 @@
  *
  * Only log entries change the state. So a lease or a key doesn't expire when its time has come, but
  * when an entry with a later time is applied. If no client writes, the leader appends that entry.
- * It is a _stamp_: an entry without commands, which has only the times and the cluster version.
+ * Such an entry is a _stamp_: it has no commands, but has the times and the cluster version.
  *
  * @module
  */

@@ -169,7 +169,8 @@ export class Proposals {
 
   /**
    * Queues a write. `checkedAtWork` is the total work that the store had done when this node
-   * checked the quota and the memory for the write. Without it, the store never sends it back.
+   * checked the quota and the memory for the write. The store never sends back a write without
+   * `checkedAtWork`.
    *
    * @throws {DkvError} REQUEST_TOO_LARGE, OVERLOADED
    */

@@ -110,7 +110,7 @@ export class StateCheck {
   /**
    * `onChange` is called when {@linkcode verdict} or {@linkcode isDiverged} has changed.
    * `wasOutvoted` is true if the last verdict that the replica has saved was "minority". Without
-   * it, the replica would serve its wrong data again after a restart.
+   * that flag, the replica would serve its wrong data again after a restart.
    */
   constructor(onChange: () => void = () => {}, { wasOutvoted = false } = {}) {
     this.#verdict = wasOutvoted ? "minority" : "same";
@@ -135,7 +135,7 @@ export class StateCheck {
   /**
    * True if another voter's hash after the entry at `index` has arrived, and either equals this
    * replica's hash or has led to a verdict. An idle group stops exchanging hashes, so its leader
-   * first waits for this. Otherwise, a difference could stay undetected.
+   * first waits for this comparison. Otherwise, a difference could stay undetected.
    */
   hasCompared(member: MemberId, index: Index): boolean {
     const other = this.#others.get(member);

@@ -596,7 +596,7 @@ export class Redundancy {
     }
     // This node has no replica of the group. Wait if the group lacks a replica that the balancer is
     // about to add, since this node may get it. That applies only if this host has joined after the
-    // bootstrap (`isRejoined`), or has dropped a replica of the group that it was waiting for.
+    // bootstrap (`isRejoined`), or has had a replica of the group that didn't vote (`#awaited`).
     const wanted = this.#catalogue.database(database)!.replicas;
     return replicas.filter(hasDisk).length < wanted &&
       replicas.every((replica) => !hasDisk(replica) || isUp(replica.host)) &&

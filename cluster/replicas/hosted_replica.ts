@@ -191,7 +191,7 @@ export interface ReplicaLinks {
   readonly keyChecks: () => {
     /** True if another replica has passed its check since this node's replica failed. */
     hasPassedPeer(id: GroupId): boolean;
-    /** True if all other replicas that could send a snapshot to the node have failed, too. */
+    /** True if all other running replicas, except the receiver's replica, have failed, too. */
     isBestSource(id: GroupId, receiverNode: string): boolean;
   };
   /** Sends a message to another node. It may get lost. */

@@ -6,10 +6,11 @@
  *
  * SQLite commits into its write-ahead log, and a _checkpoint_ copies that log into the file. A
  * reader of an older state holds the checkpoint up. The log is _frozen_ once the file is about to
- * be replaced or deleted (`../disk/wal.ts`). It has a _backlog_ while the checkpoints are behind.
+ * be replaced or deleted (`../disk/wal.ts`). The log has a _backlog_ while the checkpoints are
+ * behind or held up.
  *
  * A commit is _overdue_ if the open transaction takes too much memory, or too much space for a full
- * disk. It is _postponed_ if it has failed for lack of space (`../disk/commits.ts`).
+ * disk. A commit is _postponed_ if it has failed for lack of space (`../disk/commits.ts`).
  *
  * @module
  */

@@ -104,8 +104,8 @@ export class DiskMaintenance {
   readonly #shrinker: FileShrinker;
   #ticks = 0;
   /**
-   * The space that would be free after all pending commits, as last measured. Negative if the
-   * commits need a part of the reserve.
+   * The space that would be free after all pending commits, with a whole reserve, as last measured.
+   * Negative if the commits need a part of the reserve.
    */
   #spareBytes = Infinity;
   /** The space that would be free after these commits if the whole reserve were released. */

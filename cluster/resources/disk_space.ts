@@ -27,7 +27,7 @@ const STATES_WITH_FILE: readonly CopyProgress["state"][] = [
 
 /** The fields of the same names in the message StatusResponse. */
 export interface DiskSpace {
-  /** The free space without the reserve; undefined if the node may not ask for it. */
+  /** The free space without the reserve; 0 on a full disk; undefined if the node may not ask. */
   readonly availableBytes: number | undefined;
   readonly copyLacksBytes: number;
   /** The size of the damaged files that the node keeps until an operator deletes them. */

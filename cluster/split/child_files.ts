@@ -13,9 +13,10 @@
  * split entry, the node _adopts_ the standby: it becomes the child's file. A `Handover` is the
  * parent's record of the child that its replicas must create.
  *
- * In the node's list of replicas, a replica is _placed_ if the catalogue wants it on this node, and
- * _created_, or _listed_, once the node has durably added it to that list. A standby is _lost_ if
- * it can't follow its parent any more, as when a snapshot has replaced the parent's store.
+ * A replica is _placed_ if the catalogue has it on this node, even while it is moving away. A child
+ * is placed from the beginning of its split. A replica is _created_, or _listed_, once the node has
+ * durably added it to the list of replicas. A standby is _lost_ if it can't follow its parent any
+ * more, as when a snapshot has replaced the parent's store.
  *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
