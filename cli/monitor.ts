@@ -83,7 +83,7 @@ export function majorityText(rows: readonly NodeRow[]): string | null {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const [newest] = statuses.toSorted((a, b) => b.lastIndex - a.lastIndex);
   if (newest === undefined || isLimited(newest)) return null;
-  // These nodes have no status, but exist: they have refused, or their ports accept connections.
+  // Such a node has no status, but exists: it has responded, or its port accepts connections.
   if (rows.some((row) => row.hasResponded || row.isStalled)) return null;
   if (statuses.some(({ leader }) => leader !== "")) return null;
   const voters = newest.members.filter(({ suffrage }) => suffrage === "voter");
@@ -133,7 +133,7 @@ export class Monitor implements AsyncDisposable {
 
   /** The databases; null if `default` is the only database, or has no leader. */
   async databases(rows: readonly NodeRow[]): Promise<DatabaseList | null> {
-    // `weakestShard` names the group that can lose the fewest nodes; empty with only `default`.
+    // `weakestShard` is empty if `default` is the only database.
     if (!rows.some(({ status }) => status?.weakestShard)) return null;
     return await this.#client?.databases.list() ?? null;
   }

@@ -78,7 +78,7 @@ export function exportLines(
         })
       );
     }
-    // A failed export writes nothing, and a pipe hides its exit code.
+    // An export that fails before its first key writes nothing, and a pipe hides its exit code.
     if (lastLine === 0) throw new LineError(1, EMPTY_INPUT);
     atLine(lastLine, () => checksum?.end());
   };

@@ -49,8 +49,8 @@ export async function raiseUnusedShards(
   client: KeyReader,
   revision: number,
 ): Promise<void> {
-  // A compaction at a future revision is what raises. `raise` would do so even in a shard in which
-  // keys have been written, and so would end their history.
+  // A compaction at a future revision raises the shard's revision. With `raise`, that would happen
+  // even in a shard in which keys have been written, and would end their history.
   const request = { revision, raise: false, raiseIfUnused: true };
   await mapInTurn(
     requestsOf(client),

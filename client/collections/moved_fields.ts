@@ -61,7 +61,7 @@ export function movedFields(
  */
 export function rebuiltField(
   old: OldValue & {
-    /** What a read returns: the schema's output together with the unknown fields. */
+    /** The schema's output together with the unknown fields. */
     value: unknown;
   },
   { input, vacated, moved }: {
