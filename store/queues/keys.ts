@@ -76,14 +76,15 @@ export function isScheduleKey(key: Key): boolean {
 export function belongsToSchedule(key: Key): boolean {
   if (!isQueueKey(key)) return false;
   const base = baseOfKey(key), kind = key.charAt(base.length);
-  // Each key below `NO_QUEUE` names a timer.
+  // Each key with the prefix `NO_QUEUE` names a timer.
   return base === NO_QUEUE || kind === KIND.schedule || kind === KIND.timer;
 }
 
 /** The base (the common prefix of the keys) of the queue to which this key belongs. */
 export function baseOfKey(key: Key): Key {
-  // A queue's name is a path that ends with a slash, such as `acme/queue:mail/`. `checkQueue`
-  // refuses a name with a zero byte after a slash, so the first such pair ends the base.
+  // A queue's name is a path that ends with a slash, such as `acme/queue:mail/`. `checkQueue` in
+  // `store/operations/queue.ts` refuses a name with a zero byte after a slash, so the first such
+  // pair ends the base.
   return key.slice(0, key.indexOf("/\0") + 2);
 }
 

@@ -48,8 +48,8 @@ export interface MessageTotals {
 }
 
 /**
- * The Unix time at which a queue must try again to hand out messages, for example because its rate
- * limit has held them back until then.
+ * The Unix time at which a queue has work even without a command. For example, its rate limit
+ * allows the next delivery then, or the queue must discard completed messages.
  */
 interface Wake {
   readonly atMs: number;

@@ -22,11 +22,11 @@
  *
  * - `turn` sorts the ready messages of one priority, and `arrival` sorts the messages that wait for
  *   one ordering key. Both are numbers from the store's sequence.
- * - `attempts` counts the deliveries that have ended, unless the handler never started. `failures`
- *   counts the failed deliveries that have used up a retry.
- * - `losses` counts the listeners that were lost while they held the message. After several losses,
- *   the message is _isolated_: its listener gets no further message while it runs. `crashes` counts
- *   the losses that are blamed on the message.
+ * - `attempts` counts the deliveries that have ended without a completion, unless the message was
+ *   taken back as unstarted. `failures` counts the failed deliveries that have used up a retry.
+ * - `losses` counts the listeners that were lost while they held the message, since its last
+ *   failure. After several losses, the message is _isolated_: its listener gets no further message
+ *   while it runs. `crashes` counts the losses that are blamed on the message.
  * - `hasSharedHolder` is true if the message's listener serves the queues of all tenants.
  *
  * @module
@@ -328,7 +328,8 @@ export class Messages {
 
   /**
    * Makes the success of a message final while its handler still runs. The message stays running,
-   * and keeps its ordering key, until its delivery ends. It then completes, however that happens.
+   * and keeps its ordering key, until its delivery ends. The message then completes, even if its
+   * listener was lost.
    */
   succeed(queue: QueueIndex, head: Head, result: Uint8Array | undefined): void {
     const progress = this.#index.note(head)?.progress;

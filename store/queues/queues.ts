@@ -19,8 +19,8 @@
  *   among the other tenants (`tenant_lines.ts`).
  * - A listener of a declaration sets its _capacity_: how many messages it wants to hold at once in
  *   this shard (`capacities.ts`).
- * - A _sweep_ serves all queues of a declaration after a change of that declaration, a part in each
- *   log entry (`declarations.ts`).
+ * - A _sweep_ visits all queues of a declaration, a part in each log entry, after a change that may
+ *   make these queues hand out or discard messages (`declarations.ts`).
  *
  * @module
  */

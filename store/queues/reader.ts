@@ -276,7 +276,9 @@ export class QueueReader {
       const name = key.slice(timers.start.length);
       bytes += keys.find(scheduleKey(queue, name))!.valueBytes;
       const { everyMs, cron, timeZone } = readSchedule(keys, base, name)!;
-      // A timer has no deadline while its occurrence waits for room in the quota or on the disks.
+      // A timer has no deadline while its occurrence waits for room in the quota or on the disks,
+      // or until the leader has computed the time of a cron expression. In the second case,
+      // `overdueMs` is 0.
       const nextAtMs = lease === 0n
         ? readStored(keys, key, readScheduleTimer)!.overdueMs
         : deadlineOf(lease);

@@ -85,8 +85,6 @@ export function* listIndexes(
       rest = rangeAfter(rest, { entries, reverse: false });
     }
   }
-  // Indexes that the user may not read were skipped above. If the whole list is empty, a user who
-  // may not read the prefix gets an error instead.
   const isEmpty = indexes.length === 0 && cursor === "";
   if (isEmpty) permissions.check(recordsAccess({ prefix }));
   return { indexes, cursor: "" };

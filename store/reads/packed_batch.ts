@@ -1,8 +1,8 @@
 /**
  * Packs the ranks and versions of a batch (`scan_batches.ts`) into the typed arrays that a node
  * remembers, and reads the ranks back. A _batch_ has the fields that a scan has tested, for records
- * that follow each other in the scan's order. A later scan then needn't read these records from the
- * disk. A "row" is one record of the batch, in the order of the scan.
+ * that follow each other in the scan's order. A later scan can then test these records without
+ * reading the disk. A "row" is one record of the batch, in the order of the scan.
  *
  * A _cut_ is a text that separates the lower ranks from all equal or higher ranks. A batch reaches
  * from the cut `from`, just before its first row, to the cut `to`, just after its last row.

@@ -100,7 +100,7 @@ export class SessionCache {
 
   constructor(store: SessionCacheNeeds) {
     this.#store = store;
-    // The cache begins empty, so all deferred rows must be written: reads don't find them.
+    // The cache begins empty, so all deferred rows must be written, or reads would find old rows.
     store.rows.sessions.flush();
   }
 

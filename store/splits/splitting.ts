@@ -80,7 +80,7 @@ export class Splitting {
       trimCursor: "",
       trimmedRevision,
       // The revisions that trimming has taken don't count towards the length of the history. Their
-      // number starts again at 0 once the history has none of them.
+      // number starts again at 0 if the history no longer has any of these revisions.
       trimRevisions: hasForeignRows ? old.trimRevisions ?? 0 : 0,
     };
     digest.tag("split");
