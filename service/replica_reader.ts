@@ -146,7 +146,7 @@ export class ReplicaReader {
     // The rows after this revision must stay.
     const afterRevision = since?.revision ?? ALL_ROWS;
     let release: Cancel = () => {};
-    // Each step renews the pin, so that only a backup that has stalled loses its rows.
+    // Each step renews the pin, so the pin times out only if the backup stalls.
     const step = () => {
       if (hosted.isHalted) throw replicaGone();
       view.check(name.name);

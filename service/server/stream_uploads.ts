@@ -7,8 +7,9 @@
  * therefore grows only with its recent small messages, and for the rest of a message that has its
  * reservation.
  *
- * A message is _large_ above `LIMITS.streamWindowBytes`. A connection that has recently had big
- * requests, none of which had to wait, may get a _wide_ window instead, which saves round trips.
+ * A message is _large_ above `LIMITS.streamWindowBytes`. The streams of a connection may get a
+ * _wide_ window, which saves round trips, if the connection has recently had requests above
+ * `LIMITS.initialWindowBytes`, and no request has had to wait.
  *
  * @module
  */

@@ -56,8 +56,8 @@ export class ExpiredKeys {
   /**
    * True if a key has expired, but still exists. The command must then leave the work that depends
    * on the key to a later command. Call it for a key that the command's footprint doesn't name,
-   * such as the owner of a unique value: before a command runs, the store deletes only the expired
-   * keys of its footprint.
+   * such as the owner of a unique value. The store has deleted the expired keys of the footprint
+   * before the command runs, but other expired keys may remain.
    */
   isInTheWay(key: Key): boolean {
     const record = this.exist ? this.#store.mvcc.find(key) : undefined;

@@ -354,7 +354,7 @@ export class Expiry {
       if (allowance.isExceeded) return false;
       if (record === null) continue;
       if (this.#isPaused) return false;
-      // The bytes of the first key don't count (`isKeyFree`), so that any single record fits.
+      // The first record is deleted even if it exceeds the allowance, or it could never expire.
       const isFirst = mvcc.revision < revision;
       const oldParsed = yield* reserveDelete(record, costs, {
         isKeyFree: isFirst,

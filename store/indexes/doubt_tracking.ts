@@ -7,7 +7,8 @@
  * An "upgrade" is a client's function that converts a record from one version of its schema to the
  * next. An index that "tracks" 2 upgrades has a doubt, a key of its own, for each record with a gap
  * or with a `$v` below 2. If a client has 3 upgrades, the steps search all records of the index,
- * and add the doubts that version 2 lacks. During that search, the definition's `doubts` has:
+ * and add a doubt for each record of version 2 that has none. During that search, the definition's
+ * `doubts` has:
  *
  * - `cursor`: the key at which the next step begins.
  * - `sinceRevision`: when the search began. Later writes add their own doubts.
