@@ -1,5 +1,6 @@
 /**
- * The tables of Better Auth, and the transactions in which they change.
+ * The tables in which the adapter for the login library Better Auth (`better_auth.ts`) keeps its
+ * rows, and the transactions in which they change.
  *
  * @module
  */
@@ -35,7 +36,10 @@ export class Database {
     return this.#tables.get(name)!;
   }
 
-  /** Runs a call of the adapter, which may come from the function of a program's transaction. */
+  /**
+   * Runs a call of the adapter, which may come from the function of a program's transaction. There,
+   * the client would otherwise refuse the adapter's own transactions, and its use of collections.
+   */
   call<Result>(body: () => Result): Result {
     return this.#keys.outsideTransaction(body);
   }
@@ -72,7 +76,8 @@ export class Database {
       return write;
     }
     return this.#keys.transaction(async (tx) => {
-      // The program's hooks run in here, and get no `tx` for their own collections.
+      // Better Auth calls the program's hooks in here. They get no `tx`, so without
+      // `outsideTransaction`, the client would refuse their reads and writes of collections.
       const result = await this.#keys.outsideTransaction(() => run(tx));
       await this.#lastWrites.get(tx);
       return result;

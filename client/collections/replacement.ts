@@ -85,6 +85,7 @@ function findUnknownField(
   stored: StoredJson,
   format: ValueFormat<unknown>,
 ): Path | undefined | Promise<Path | undefined> {
+  /** The schema's output with the unknown fields, which `parseJson` reports to `noteRead`. */
   let whole: unknown;
   const find = (output: unknown) => removedFields(whole, output)[0];
   try {

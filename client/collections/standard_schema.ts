@@ -27,8 +27,9 @@ export type SchemaResult<Output> =
   | { readonly issues: readonly SchemaIssue[] };
 
 /**
- * Runs a schema. A schema may look up other records, but gets no `tx`, so it runs as if no function
- * of a transaction were running.
+ * Runs a schema. A schema may look up other records, but gets no `tx`. Inside the function of a
+ * transaction, the client would refuse such a read, so the schema runs as if no such function were
+ * running.
  *
  * @internal
  */
@@ -40,8 +41,10 @@ export function validate<Output>(
 }
 
 /**
- * The schema's result for its own output. A transform may throw there, because it was
- * written for the input, so an exception counts as a refusal.
+ * Runs a schema on a value that the client has made to test the schema. For example, the client
+ * passes the schema its own output, to learn whether a read would change a stored record. A
+ * transform may throw for such a value, because it was written for the program's input, so an
+ * exception counts as a refusal.
  *
  * @internal
  */

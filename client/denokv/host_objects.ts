@@ -1,7 +1,8 @@
 /**
  * Serializes host objects, which V8 leaves to the runtime that embeds it: a `DOMException`, and a
- * secret `CryptoKey`. Deno 2.9.3 stores V8's tag for host objects, the number 2^32 - 1, and then a
- * plain object with a `type`.
+ * secret `CryptoKey`. They may occur in the values of Deno KV, which `serializer.ts` writes so that
+ * Deno can read them, too. Deno 2.9.3 stores V8's tag for host objects, the number 2^32 - 1, and
+ * then a plain object with a `type`.
  *
  * @module
  */

@@ -15,6 +15,9 @@
  * At its first read, a run _pins_ a revision: it joins the revision of another view, or asks the
  * store for the current revision. All reads of the run see that revision.
  *
+ * The run's transaction calls the reader in place of its own requests. `SharedReader` in
+ * `../transactions/shared_reader.ts` describes these calls.
+ *
  * @module
  */
 
@@ -140,8 +143,9 @@ export class ViewReader implements SharedReader {
   }
 
   /**
-   * How long the run has taken, with the time that its shared reads took before it began. Without
-   * that time, a view that joins a scan at its end would begin the next scan at once.
+   * How long the run has taken, with the time that its shared reads took before it began. The view
+   * rests for that long before its next run, up to a limit. Without the time of the shared reads, a
+   * view that joins a scan at its end would begin the next scan at once.
    */
   get tookMs(): number {
     const { sumMs, firstMs } = this.#earlier, startMs = this.#startMs;
@@ -180,8 +184,9 @@ export class ViewReader implements SharedReader {
       ? idOfGet(read.key)
       : read.type === "query" && this.#idOfQuery(read);
     const isKept = id && this.#options.kept?.get(id);
-    // A request for a key with a turn waits for an earlier write of that key (`waiting/turns.ts`),
-    // which other views must not wait for.
+    // With `expect`, other views wait for this request instead of asking for a revision themselves.
+    // They must not wait if the request is itself held up behind an earlier write of its key, which
+    // has taken a turn (`waiting/turns.ts`).
     const isDelayed = this.#requests.shards.turns.isTaken([first]);
     const opened = send(isKept ? probeOf(first) : read).then((pinned) => {
       const snapshot = shared.open(pinned), [result] = pinned.results;
@@ -253,7 +258,8 @@ export class ViewReader implements SharedReader {
       send: () => this.#requests.query(query).then(measurePage),
       readsOf: ({ more, positions, doubts, count, revision }) => {
         const last = more ? positions.at(-1) : "";
-        // A check of the doubtful records would be due at each later revision, too.
+        // The index has doubtful records that the client hasn't checked. The page isn't kept,
+        // because a check of these records would be due at each later revision, too.
         if (doubts?.remain) return undefined;
         return { queried: [{ query, last, count, revision }] };
       },
@@ -261,6 +267,7 @@ export class ViewReader implements SharedReader {
     return { ...page, revision: this.#snapshot!.pinned.storeRevision };
   }
 
+  /** Makes one call of a scan without totals. Other views share its answer, but none keeps it. */
   readonly shareCall: ShareCall = (request, send) =>
     this.#answer({
       id: JSON.stringify(["scan", withoutState(request)]),
@@ -279,6 +286,7 @@ export class ViewReader implements SharedReader {
     candidates: AsyncIterable<Match>,
   ): AsyncGenerator<Match, boolean> {
     const { query, filter } = scan;
+    // `readers` are the schema and the upgrades through which the filter reads each record.
     const { message, readers } = filter.identity;
     const source = [
       spanOf(toRange(scan.keys)),

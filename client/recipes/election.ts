@@ -108,6 +108,7 @@ export class Election {
     const open = () => this.#contest.candidates.watch({ signal });
     let last: Entry | null | undefined;
     for await (const change of promptsOf(open)) {
+      // `change` is null when a watch has just opened, at the start or after a compaction.
       // Changes of waiting candidates don't matter, nor do changes older than the last read.
       const isIrrelevant = change && last &&
         (change.key !== last.key || change.revision <= last.modRevision);
