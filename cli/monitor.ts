@@ -82,6 +82,7 @@ export async function pollMembers(cli: Invocation): Promise<NodeRow[]> {
 export function majorityText(rows: readonly NodeRow[]): string | null {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const [newest] = statuses.toSorted((a, b) => b.lastIndex - a.lastIndex);
+  // A limited status, which a caller without a login gets, has no members to count.
   if (newest === undefined || isLimited(newest)) return null;
   // Such a node has no status, but exists: it has responded, or its port accepts connections.
   if (rows.some((row) => row.hasResponded || row.isStalled)) return null;

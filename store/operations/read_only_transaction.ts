@@ -48,7 +48,10 @@ export interface QueryOptions {
   readonly responseBytesMax: number;
   /** See `LIMITS.readWorkMax`. Default: no limit. */
   readonly workMax?: number;
-  /** See `defer_reads` in `proto/entry.proto`. It applies only to range operations here. */
+  /**
+   * If true, the result of a `range` operation says where to find its entries, instead of
+   * containing them. The node reads them afterwards, so `responseBytesMax` doesn't limit them.
+   */
   readonly deferReads?: boolean;
 }
 

@@ -154,8 +154,9 @@ export function* basesIn(
 }
 
 /**
- * A base that no queue can have. Below it, `unplanned_timers.ts` lists the timers that wait
- * for the leader, so that the leader finds them without visiting every queue.
+ * A base that no queue can have. Below it, `unplanned_timers.ts` lists the timers of cron schedules
+ * whose next time the leader has yet to compute, so that the leader finds them without visiting
+ * every queue.
  */
 export const NO_QUEUE: Key = baseOf("/");
 
