@@ -466,7 +466,8 @@ export const EMPTY_STATE: StoreState = {
 /**
  * True if every replica gets this error for the same command, so that it may become the command's
  * result. False for all errors that {@linkcode Rows} can throw, and for rows that this replica has
- * removed: a replica that went on after such an error would differ from the other replicas.
+ * removed during a read (UNREACHABLE): a replica that went on after such an error would differ from
+ * the other replicas.
  */
 export function isRefusal(error: unknown): error is DkvError {
   return error instanceof DkvError &&

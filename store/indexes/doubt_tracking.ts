@@ -82,6 +82,7 @@ export class DoubtTracking {
    */
   *note(found: FoundIndex, mark: CheckMark): Steps<void> {
     const revision = this.#store.mvcc.revision + 1;
+    // Revision 0 means that the client has no check to report, only its number of upgrades.
     if (mark.revision > 0 && !isDeclaration(found.index.prefix)) {
       this.#saveMark(found, { mark, revision });
     }
@@ -122,7 +123,10 @@ export class DoubtTracking {
     if (isNewer) writer.put(key, encode(writeCheckMark, mark), revision);
   }
 
-  /** Adds the missing doubts of the next records, notes their arrays, and saves the definition. */
+  /**
+   * Adds the missing doubts of the next records, and saves the definition. The definition also
+   * learns which indexed fields have arrays, which tells queries if they can meet a record twice.
+   */
   *#step(stored: StoredIndex, revision: number): Steps<void> {
     const { mvcc, definitions, writer, stepBudget: { meter } } = this.#store;
     const doubts = stored.doubts!, index = activeIndexOf(stored);
@@ -152,7 +156,8 @@ export class DoubtTracking {
         meter,
       );
       stored = withMultikeyFields(stored, arrayFields[0]!);
-      // A record without a `kind` needs no doubt. Also skip a record that has its doubt already.
+      // `kind` is a text with the version and the gaps of a record that needs a doubt. Skip the
+      // other records, and also a record that has its doubt already.
       if (!kind || isDoubtful(kind, upgradesTrackedFor(stored, record))) {
         continue;
       }

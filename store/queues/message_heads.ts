@@ -7,6 +7,10 @@
  * fields call for, in the index of its queue (`queue_index.ts`) and in the timers of all queues. A
  * head is _unfiled_ before its fields change, because the sorted sets couldn't find it afterwards.
  *
+ * A head with `isResultOnly` is a completed message that is kept only for its handler's result, and
+ * has no body. A head with `hasSharedHolder` is held by a listener of the declaration for all
+ * tenants, and not by a listener of the message's own queue.
+ *
  * A replica builds the heads from its disk when it starts (`store_loader.ts`). Afterwards only
  * `MessageIndex` changes them, which also writes each change to the disk.
  *

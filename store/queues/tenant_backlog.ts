@@ -29,8 +29,9 @@ import type { MessageIndex, QueueIndex } from "./message_index.ts";
  */
 const DROPS_MAX = 1000;
 /**
- * A hand-out that has given a message ends after it has passed this many tenants of which a
- * listener holds enough. It passes the same tenants for each message, and can't pause.
+ * A hand-out _passes_ a tenant if the listener already holds its limit of that tenant's messages.
+ * It passes the same tenants again for each message, and can't pause, so it ends after this many
+ * passes. But it first gives one message, or each later hand-out would end at the same tenant.
  */
 const PASSES_MAX = 20_000;
 
@@ -57,7 +58,10 @@ export class TenantBacklog implements Backlog {
   /** What the suspects wait for, once this hand-out skips them; null until then. */
   #suspectWait: SuspectWait | null = null;
   readonly #listeners: ListenerLoads;
-  /** The planned messages of listeners with a limit for tenants, by listener and queue. */
+  /**
+   * How many messages this hand-out has assigned so far, by listener and queue. It counts only for
+   * listeners that have a limit per tenant.
+   */
   readonly #planned = new Map<string, number>();
   /** The queue of the message that `peek` returned last. */
   #peeked: QueueIndex | undefined;
@@ -103,9 +107,9 @@ export class TenantBacklog implements Backlog {
       }
       this.#peeked = queue;
       const backlog = this.visited.get(queue) ?? this.#visit(queue);
-      // Waiting for another suspect takes as long as a job, so the tenant's other messages go on.
-      // Waiting for a listener to become empty is brief. The tenant then keeps its turn, or other
-      // tenants would fill that listener again.
+      // "isolation", the wait for another suspect, takes as long as a job, so the tenant's other
+      // messages go on. "drain", the wait for a listener to become empty, is brief. The tenant then
+      // keeps its turn, or other tenants would fill that listener again.
       if (this.#suspectWait === "isolation") {
         backlog.skipSuspects();
         // A tenant with only suspects would otherwise be in the way of every later hand-out.
