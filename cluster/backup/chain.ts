@@ -115,13 +115,14 @@ export class Chain {
     this.#sections = [first];
     let throughMs = 0;
     // Add each section that continues the chain without a gap. A section that ends at the same
-    // entry as the chain only shows for how long that state lasted.
+    // entry as the chain only shows for how long that state lasted: until its `confirmedMs`.
     for (const section of all) {
       const { appliedIndex } = this.end;
       if (section.end.appliedIndex > appliedIndex) {
         if ((section.sinceIndex ?? Infinity) > appliedIndex) continue;
         this.#sections.push(section);
-        throughMs = 0; // Earlier sections may have the times of other clocks.
+        // If the clocks were set back since an earlier section, that section's time is too high.
+        throughMs = 0;
       }
       if (section.end.appliedIndex < appliedIndex) continue;
       throughMs = Math.max(throughMs, section.confirmedMs);

@@ -422,10 +422,10 @@ export class PeerAddresses {
   }
 
   /**
-   * Confirms the addresses of the connected nodes. A node that has moved, or is still joining, also
-   * takes over the stale addresses in a hello. Otherwise, an empty or lagging directory among
-   * copies would get the original's addresses with the log or a snapshot, and would use them.
-   * Returns true if the stale addresses have changed.
+   * Confirms the addresses of the connected nodes. If this node has stale addresses, as it does
+   * after a move, or is still joining, it also takes over the stale addresses in a hello.
+   * Otherwise, an empty or lagging directory among copies would get the original's addresses with
+   * the log or a snapshot, and would use them. Returns true if the stale addresses have changed.
    */
   #updateStale({ staleAddresses }: Hello): boolean {
     const { main, identity, stale, onSaved } = this.#options;
