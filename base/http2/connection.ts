@@ -192,7 +192,10 @@ export class Http2Connection<Owner> {
     this.#remove(stream);
   }
 
-  /** Tells the peer that it may have `count` streams beyond `streamsMax`. */
+  /**
+   * Tells the peer that it may have `count` streams beyond `streamsMax`. The server allows extra
+   * streams for long-lived calls, such as watches, which could otherwise use up the limit.
+   */
   allowExtraStreams(count: number): void {
     this.#extraStreams = Math.max(this.#extraStreams, count);
     this.#floods.allowExtraResets(this.#extraStreams);
@@ -354,6 +357,8 @@ export class Http2Connection<Owner> {
     if (stream === undefined) return this.#ids.checkLateFrame(streamId);
     if (stream.isRemoteClosed) return this.#abort(stream, frame.STREAM_CLOSED);
     if (!stream.hasHeaders) return this.#abort(stream, frame.PROTOCOL_ERROR);
+    // Data beyond the stream's window is passed on, too. The application must limit its own memory
+    // against a peer that ignores the window.
     stream.receiveWindow -= payload.length;
     if (stream.expectedBytes >= 0) {
       stream.expectedBytes -= data.length;
