@@ -17,7 +17,8 @@ const DENO_TASK = "0";
 
 /**
  * If a wrapper has started this process, the process sends SIGTERM to itself as soon as the wrapper
- * has exited. Under a wrapper that ignores Ctrl-Z, this process ignores it, too.
+ * has exited. `deno task` keeps running after Ctrl-Z, so under that wrapper, this process ignores
+ * Ctrl-Z, too. Otherwise, the terminal would show no prompt, and wouldn't react to Ctrl-C.
  */
 export function stopWithParent(): void {
   const wrapper = readVariable(PARENT_VARIABLE);

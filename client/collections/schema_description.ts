@@ -238,6 +238,8 @@ class Walk {
     if (type !== undefined && !typesOf(part).includes("object")) return [];
     const isDeclared = properties && Object.hasOwn(properties, name);
     if (isDeclared) return [properties[name]!];
+    // A part without a type may describe the output of a transform, and patterns of names aren't
+    // worked out. So in both cases, only a read can tell what becomes of the field.
     if (type === undefined || part.patternProperties !== undefined) {
       this.isTransformed = this.#isUndeclared = true;
     } else if (others === false) this.#isHidden = true;
