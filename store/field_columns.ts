@@ -165,7 +165,8 @@ class ColumnWriter {
   #count = 0;
   /**
    * By the hash of a text, the code that may have this text. After a collision, a text is stored
-   * again, so no choice of values can make the writer slow.
+   * again, so no choice of values can make the writer slow. A slot may be left from an earlier
+   * batch, which is harmless, because `set` compares the texts.
    */
   readonly #slots = new Uint8Array(SLOTS);
 
@@ -179,6 +180,7 @@ class ColumnWriter {
       hash = Math.imul(hash ^ bytes[at]!, 0x9e3779b1);
     }
     const slot = (hash >>> 16) % SLOTS, starts = this.#starts;
+    // `own` turns an offset in `bytes` into the matching offset in `#texts`, here and in `#append`.
     const code = this.#slots[slot]!, own = starts[code]! - start;
     if (code < this.#count && starts[code + 1]! - 1 - own === end) {
       const texts = this.#texts;
@@ -240,7 +242,10 @@ export class FieldReader {
     this.#fields = columns.map(() => undefined);
   }
 
-  /** The size of a picked row's fields, each multiplied by its weight. */
+  /**
+   * The size of a picked row's fields, each multiplied by its weight. A scan estimates its work by
+   * this size, and a weight is how many of its conditions and totals look at the field.
+   */
   bytesAt(row: number, weights: readonly number[]): number {
     const columns = this.#columns;
     let bytes = 0;

@@ -32,14 +32,15 @@ export interface StateKind {
   dueWallMs(): number;
   /**
    * Deletes a bounded part of what another shard owns after a split. The first cursor is empty.
-   * Returns the next cursor, or null at the end. A kind whose state ends by itself has no `trim`.
+   * Returns the next cursor, or null at the end. Leases have no `trim`: nobody can renew a foreign
+   * lease, so it expires by itself.
    */
   readonly trim:
     | ((isOwned: KeyFilter, cursor: Key) => Steps<Key | null>)
     | null;
   /**
    * `step` deletes a bounded part of the tenant with this prefix, and doesn't look at other
-   * tenants. Null for a kind that belongs to running programs.
+   * tenants. Null for leases, which belong to running programs and not to a tenant.
    */
   readonly erase: {
     readonly phase: typeof ERASE_PHASES[number];

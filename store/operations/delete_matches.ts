@@ -48,6 +48,7 @@ export const DELETE_MATCHES: CommandDefinition<
   result: "deleteMatches",
 
   check(request) {
+    // The node has moved the write id to the command. The store would ignore one in the request.
     refuseWriteId(request);
     checkNames(request.range.index);
     checkHasNoSearch(request.range);

@@ -43,6 +43,7 @@ export const QUERY: OperationDefinition<QueryRequest> = {
     throw new DkvError("MALFORMED", "A transaction can't list doubts");
   },
 
+  /** The state decides which records match, so the range has all keys that the index covers. */
   footprint({ range: query, limit, reverse, countOnly: keysOnly }) {
     const { range } = recordsAccess(query.index);
     return {

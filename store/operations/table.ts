@@ -128,6 +128,7 @@ export function commandOf(
   request: Request,
 ): CommandDefinition<Request, Result["type"]> {
   const { type } = request;
+  // A `delete` with `batch` deletes only the first keys of its range, and its client repeats it.
   if (type === "delete" && request.batch) return DELETE_IN_BATCHES;
   // The compiler doesn't see that `type` selects the definition for this very request.
   return COMMANDS[type] as CommandDefinition<Request, Result["type"]>;
@@ -232,6 +233,11 @@ function runsSchedule(operation: Operation): boolean {
 
 /**
  * Wraps an operation so that it can be a command in the log by itself, outside of a transaction.
+ *
+ * The store can't roll changes back, so the command has two phases. The first phase may fail, and
+ * changes nothing: the operation's `apply` _announces_ its writes and reads to the `Execution`
+ * (`../transactions/execution.ts`), and returns an error or a function. That function is the second
+ * phase, which makes the change.
  */
 function asCommand<Type extends Operation["type"] & Result["type"]>(
   type: Type,
@@ -261,6 +267,11 @@ function asCommand<Type extends Operation["type"] & Result["type"]>(
 /** What the first phase of an operation returns. */
 type Preparation = MaybeSteps<ErrorResult | PreparedChange>;
 
+/**
+ * Completes the first phase: runs `work`, and then checks all announced writes and reads together,
+ * such as against unique indexes and the size limit of the result. If an operation has failed, an
+ * index may still refuse the value of an earlier operation, and that earlier error wins.
+ */
 function* check(
   work: Preparation,
   execution: Execution,
@@ -271,6 +282,10 @@ function* check(
   return (yield* execution.checkAnnounced(failure)) ?? change;
 }
 
+/**
+ * Runs both phases. `guard` ends the first phase with an error once the command must stop, as when
+ * it has exceeded its limit of work. Changes of queues are kept back, and made together at the end.
+ */
 function* checkThenChange(
   preparation: Preparation,
   execution: Execution,

@@ -107,7 +107,10 @@ export class DoubtSearch {
     });
   }
 
-  /** False only if the client has nothing to check. It reads no record. */
+  /**
+   * False only if the client has nothing to check. It reads no record. To limit its work, it gives
+   * up and returns true when it has jumped over the checked records of `KINDS_PASSED_MAX` kinds.
+   */
   *mayFindAny(): Steps<boolean> {
     if (!tracksAll(this.#found, this.#upgrades)) {
       if (this.#source.changedKeys === undefined) return true;
@@ -160,7 +163,10 @@ export class DoubtSearch {
     return tenantPrefix === undefined ? index : declaringIndexOf(index)!;
   }
 
-  /** Walks the doubts. Of the checked records of each kind, only the first is a candidate. */
+  /**
+   * Walks the doubts. Of the checked records of each kind, only the first is a candidate.
+   * `expected` is how many doubts the visitor will probably take, which sizes the first read.
+   */
   *#visitDoubts(
     visit: Visitor,
     { from, expected }: { from: string; expected: number },
@@ -193,6 +199,7 @@ export class DoubtSearch {
   /** Reads each changed record, to learn its kind. */
   *#visitRecords(visit: Visitor, from: string): Steps<boolean> {
     const source = this.#source, checked = this.#checked, meter = this.#meter;
+    // Compute the kinds as if the index tracked all upgrades that the client has.
     const doubts = { upgrades: this.#upgrades, sinceRevision: 0 };
     const index = activeIndexOf({ ...this.#found, doubts });
     for (const changes = this.#changesFrom(from);;) {
