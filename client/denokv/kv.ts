@@ -282,7 +282,8 @@ export class Kv implements Disposable, AsyncDisposable {
     const { serializer, concurrency } = this.#options;
     const started = this.#queue.listen(
       ({ value }) => handler(deserializeWith(serializer, value) as T),
-      // These handlers have no signal, so a grace period would only delay `close`.
+      // After `CLOSE_GRACE_MS`, the listener aborts its handlers, and gives them `graceMs` to
+      // react. These handlers get no abort signal, so that second wait would only delay `close`.
       { concurrency, graceMs: 0 },
     );
     this.#listeners.push(started);
@@ -425,8 +426,8 @@ export class Kv implements Disposable, AsyncDisposable {
 }
 
 /**
- * Runs an atomic write of Deno KV, in a database without shards. Its keys are without the prefix
- * of their database.
+ * Runs an atomic write of Deno KV, in a database without shards. The keys in `write` lack the
+ * prefix `denokv/NAME/`, which the store adds.
  */
 function atomicWrite(
   keyspace: Keyspace,

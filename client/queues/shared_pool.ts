@@ -4,7 +4,8 @@
  *
  * A shard's _share_ (`shard_share.ts`) has the credits of that shard, and knows whether the shard
  * has a backlog of jobs, or is _silent_ because it doesn't answer. The option `prefetch` lets the
- * listener hold further messages beyond its `concurrency`.
+ * listener hold further messages beyond its `concurrency`. A share _publishes_ its credits to its
+ * shard as a _capacity_: the number of jobs that the shard may hand out to the listener.
  *
  * Without `prefetch`, the pool divides its credits among the shards (`credits.ts`). It never waits
  * for a shard to give up a credit, because that shard may be down. If a job then arrives without a
@@ -121,6 +122,7 @@ export class SharedPool extends HandlerPool {
     while (this.totals.running < this.concurrency) {
       const nowMs = performance.now();
       const line = this.#nextLine(nowMs);
+      // `claimTurn` refuses if handlers have blocked the event loop too long, and dispatches later.
       if (line === undefined || !claimTurn(nowMs, this.dispatch)) return;
       const held = line[0]!;
       const { session } = held;
@@ -185,6 +187,10 @@ export class SharedPool extends HandlerPool {
     return first?.[kind];
   }
 
+  /**
+   * False if a job of a silent shard would only start in order to wait, or if the session's lease
+   * may have expired, so that another listener could have the job.
+   */
   #mayStart(session: ListenerSession, nowMs: number): boolean {
     return session.state === "open" && !this.#shareOf(session).isSilent &&
       session.lease?.allowsStart(nowMs) === true;
@@ -219,6 +225,7 @@ export class SharedPool extends HandlerPool {
       if (this.#isClosed) return;
       if (!this.#options.hasPrefetch) this.#giveBackSurplus();
       this.#divide();
+      // The timer only runs while a call or a share waits for something from the store.
       const isWaiting = this.#calling.size > 0 ||
         [...this.sessions].some((session) => this.#shareOf(session).isWaiting);
       if (isWaiting) this.#tickSoon();
@@ -265,6 +272,7 @@ export class SharedPool extends HandlerPool {
     }
   }
 
+  /** Tells each share what its jobs use, gives it its credits, and publishes them. */
   #divide(): void {
     const nowMs = performance.now();
     const open = [...this.sessions].filter(({ state }) => state === "open");
@@ -331,6 +339,8 @@ export class SharedPool extends HandlerPool {
       this.#calling.set(held, ticks + 1);
       if (ticks < SILENCE_TICKS || held.state === "stalled") continue;
       held.moveTo("stalled");
+      // The cause may be the shard, or only the job's tenant. To find out, the share sends its
+      // capacity again, and counts as silent until the shard has answered.
       this.#shareOf(held.session).probe();
     }
     this.dispatch();

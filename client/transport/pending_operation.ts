@@ -141,7 +141,10 @@ export class PendingOperation
    * the time of the call. 0 for all other operations.
    */
   issuedAtSequence = 0;
-  /** True if the request names an operation to follow that has ended without being sent. */
+  /**
+   * True if the request names an operation to follow that has ended without being sent. The store
+   * would wait in vain for that operation, so the pipeline removes the name before the attempt.
+   */
   namesUnsent = false;
 
   // ---------------------------------------------------------------- its last attempt
