@@ -422,7 +422,8 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
   /**
    * A replica on another node that should serve new calls; undefined if this node should, or if no
    * other node can. While a group moves, the replicas that stay are best: the new replica has no
-   * data yet, and the leaving replica never learns the results of its last writes.
+   * data yet, and the leaving replica never learns the results of its last writes. The placement
+   * lists the leaving replicas as `former`. They still have data, so they rank above a new replica.
    */
   #betterReplica(
     group: GroupId,

@@ -94,7 +94,7 @@ export class LogClock {
     if (hasLeader) this.#timeMs += this.#options.tickMs;
   }
 
-  /** Call with the ticks that a quiescent replica has missed. */
+  /** Call with the ticks that an idle replica has slept through (`../replicas/dormancy.ts`). */
   skipTicks(count: number): void {
     this.#timeMs += count * this.#options.tickMs;
   }

@@ -95,6 +95,7 @@ export class UploadGate {
         this.#options.scheduleFlush();
       },
     });
+    // If this is set, received data no longer renews the window: only `resume` does.
     stream.manualWindow = messages;
     this.#admit(stream, null);
     return messages;
@@ -143,7 +144,8 @@ export class UploadGate {
 
   /**
    * Lets the client send the rest of a request: at once, or when memory has been reserved for it.
-   * `bytes` is the size of the request, or null if the size is unknown.
+   * `bytes` is the size of the request, or null if the size is unknown. A request of unknown size
+   * goes on at once, without a reservation. Its bytes still count for `requestMemoryBytesMax`.
    */
   #admit(stream: CallStream, bytes: number | null): void {
     const { owner, isPaused, isRemoteClosed } = stream;
