@@ -81,6 +81,9 @@ export class RecordProver {
     try {
       read = await readWithDefaults(json, this.#format);
     } catch (error) {
+      // After any other error than InvalidValueError, the next read may succeed. That only
+      // matters if the read could have other entries: because of an upgrade, or of a gap that isn't
+      // uniform. A uniform gap has no default but null, and an index counts a gap as null anyway.
       const isSettled = error instanceof InvalidValueError ||
         (survivesUpgrades && gaps !== null);
       return { verdict: isSettled ? "invalid" : "undecided", survivesUpgrades };
