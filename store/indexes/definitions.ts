@@ -62,8 +62,9 @@ export class Definitions {
   /** The indexes that are being built, each with the revision of its last step. */
   readonly #building = new Map<Key, number>();
   /**
-   * The ready indexes that lack some of their doubts (`doubt_tracking.ts`), each with the revision
-   * of its last change.
+   * The ready indexes that lack some of their doubts, each with the revision of its last change.
+   * Such an index is older than the tracking of doubts, or a client has added an upgrade, and the
+   * search for the newly doubtful records has only reached `doubts.cursor` (`doubt_tracking.ts`).
    */
   readonly #untracked = new Map<Key, number>();
   /** Made from `#active` when it is needed; null after a change. */
@@ -100,8 +101,8 @@ export class Definitions {
   }
 
   /**
-   * The indexes that are being built, and aren't marked as paused. In the same order on all
-   * replicas.
+   * The indexes that are being built, in the same order on all replicas. It leaves out the builds
+   * that are paused for lack of room, whose `error` says so (`lifecycle.ts`).
    */
   runningBuilds(): StoredIndex[] {
     return this.builds().filter(({ error }) => error === undefined).sort((

@@ -2,10 +2,10 @@
  * Reads the queues of a store, for everything outside the store. Each method reads in one step, so
  * its result is consistent. Don't keep a reader between two steps: a snapshot replaces the store.
  *
- * Listeners, schedules and settings are keys (`keys.ts`). Messages aren't: the _index of messages_
- * has each message's _head_ in memory, with its state and its listener, and reads the rest from the
- * disk (`message_index.ts`). A _rerun_ is a second message with the id of a running message, and
- * waits for that message.
+ * Listeners, schedules and settings are keys, which begin with the _base_ of their queue
+ * (`keys.ts`). Messages aren't keys: the _index of messages_ has each message's _head_ in memory,
+ * with its state and its listener, and reads the rest from the disk (`message_index.ts`). A _rerun_
+ * is a second message with the id of a running message, and waits for that message.
  *
  * A _group_ here is the tenants' queues that one declaration covers, whose counts `queue_groups.ts`
  * adds up. A message has a _shared holder_ if its listener listens to the declaration, and not to
@@ -394,6 +394,8 @@ export class QueueReader {
       if (head.hasSharedHolder) bytes += head.queue.length;
       if (bytes > bytesMax && messages.length > 0) break;
       const message = readMessage(this.#index, head);
+      // A message runs alone if it may be what crashes its listeners. The presence of `crashes`
+      // tells the client so, which then runs only one such message at a time.
       messages.push(
         head.isAlone ? { ...message, crashes: head.crashes } : message,
       );

@@ -6,9 +6,11 @@
  * cursor in the store's state says where the next step begins. It is empty at first, and then has
  * one digit for the kind of state (`store/kinds.ts`), followed by that kind's own cursor.
  *
- * Reads are filtered at every revision, so these deletes reach no watch, diff or revert. They count
- * neither towards `historyRevisionsMax`, nor as changes for a quiet watch. A response that
- * announces more entries is never empty, so a page of foreign keys doesn't end a list.
+ * Reads are filtered at every revision, so these deletes reach no watch, diff or revert. They don't
+ * count as changes that a watch would miss if it starts at a compacted revision. The shard counts
+ * their revisions in `trimRevisions`, so that they don't use up `historyRevisionsMax`, the limit on
+ * the length of the history. A response that announces more entries is never empty, so a page of
+ * foreign keys doesn't end a list.
  *
  * The numbers of keys and messages in the status leave the foreign state out, and are estimates at
  * first (`store/usage.ts`), while `count` is exact. Foreign leases stay as empty rows until they
@@ -46,7 +48,7 @@ export class Trimming {
 
   /**
    * Call at the end of a restore. The backup of a shard that has split may have foreign state, and
-   * a restore loads all of it.
+   * a restore loads all of it. Only a split makes a shard's range narrower than `INITIAL_WIDTH`.
    */
   restored(): void {
     const { state, ownership: { shard } } = this.#store;
@@ -68,6 +70,7 @@ export class Trimming {
     if (isOwned === null || shard?.shardsMin !== shardsMin) return;
     const revisionBefore = mvcc.revision;
     const trimCursor = yield* this.#trim(isOwned, shard.trimCursor!);
+    // Reads of revisions before `trimmedRevision` must still filter out the foreign keys.
     const trimmedRevision = trimCursor === null
       ? mvcc.revision
       : shard.trimmedRevision;
