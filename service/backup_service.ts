@@ -302,6 +302,9 @@ export class BackupService {
    * The section of one group, from the first replica that can deliver it, beginning with this
    * node's. If none can, a full backup tries again for a while, and then fails. An incremental
    * backup marks the group as missing, and the next one fetches its changes.
+   *
+   * If a replica fails in the middle of the section, its frames stay in the backup, and the next
+   * replica begins the section again. Readers ignore a section without its last frame.
    */
   async *#group(name: GroupName, job: Job): AsyncGenerator<BackupFrame> {
     const nodeId = this.#nodeId;
@@ -312,6 +315,7 @@ export class BackupService {
       if (placement === null && !this.#unbornGroups().includes(name.group)) {
         return yield deleted(name);
       }
+      // `former` has the replicas that the group is moving away from, which may still be members.
       const { replicas = [], former = [] } = placement ?? {};
       const hosts = [...replicas, ...former].map(({ host }) => host);
       // A replica that is far behind comes last. It fails only after a timeout, which would delay
