@@ -78,6 +78,7 @@ export class DiskReserve {
     this.#bytesMin = this.#wantedBytes = bytesMin;
     this.#bytes = fileBytes(path);
     const freeBytes = availableBytes(dirname(path));
+    // Infinity means that the free space is unknown, because the process may not ask for it.
     const isAmple = freeBytes >= AMPLE_BYTES && freeBytes < Infinity;
     const firstBytes = Math.min(
       bytesMin,

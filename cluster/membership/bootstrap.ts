@@ -93,7 +93,10 @@ export interface BootstrapOptions {
   readonly data: () => MemberData | null;
   readonly clock: Clock;
   readonly ask: Ask;
-  /** Called when a node without data learns that another one has data. */
+  /**
+   * Called when this node, without data, learns that another node has data. The callback saves that
+   * as `hasSeenData`, so that this node never bootstraps a second cluster, even after a restart.
+   */
   readonly onData: () => void;
   /** Called whenever the node has to wait for others. */
   readonly onWaiting: (reason: string) => void;
@@ -480,6 +483,7 @@ function answerOf(
       : "Upgrade it first";
     return `it runs dkv ${hello.softwareVersion}, which is too old. ${advice}`;
   }
+  // A node without data uses no cluster version yet, so its highest supported version counts.
   const clusterVersion = memberId === "" ? max : current;
   return {
     ...report,
