@@ -62,7 +62,8 @@ export function show(value: unknown): string {
 
 /**
  * Describes a value of the wrong type for an error message. Strings, arrays and objects are only
- * named, not quoted, because they may hold a secret that was put into the wrong field.
+ * named, not quoted, because they may hold a secret that was put into the wrong field. The
+ * exceptions are empty values, and strings of up to five digits, such as a port in quotes.
  */
 function kindOf(value: unknown): string {
   const json = JSON.stringify(value) ?? "nothing";

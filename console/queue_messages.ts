@@ -75,6 +75,7 @@ const VERBS: Readonly<Record<State, readonly Verb[]>> = {
 const CELLS = {
   Enqueued: ({ enqueuedAtMs }) => timeText(enqueuedAtMs),
   Due: ({ dueAtMs }) => timeText(dueAtMs),
+  // For a dead or completed message, `dueAtMs` is the time at which it ended.
   Ended: ({ dueAtMs }) => timeText(dueAtMs),
   "Ordering key": ({ orderingKey }) => code(null, orderingKey),
   Priority: ({ priority }) => priority,
