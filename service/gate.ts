@@ -84,7 +84,12 @@ function splitCheckOf(
   };
 }
 
-/** {@linkcode ReadGate.waitForPermission} as a promise. */
+/**
+ * Lets the replica catch up before a write is refused for lack of a permission, because the user or
+ * the permission may be new. When the promise resolves, check the permission again. Only few such
+ * callers may wait ({@linkcode ReadGate.waitForPermission}): for any other, the promise rejects
+ * with `refusal`.
+ */
 export function waitAfterRefusal(
   gate: ReadGate,
   refusal: DkvError,

@@ -54,7 +54,8 @@ export interface Place extends Ticket {
   readonly createRevision: number;
   /**
    * The key that was last seen right before this key. {@linkcode waitUntilFirst} keeps it up to
-   * date, and reads the whole queue only if that key has gone.
+   * date, and reads the whole queue only if that key has gone. A client of dkv's API passes the key
+   * from one call to the next, so it is only a hint, and may be any key.
    */
   ahead?: Key | undefined;
 }

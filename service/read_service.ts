@@ -16,7 +16,10 @@
  *   respondFrom  the same, for data other than ranges
  * ```
  *
- * All of them reject with the errors of `ReadGate.open` and `ReadQueue.run`, and count the bytes of
+ * The `kind` of a read tells the queue which budget for unread responses must have room: "key" for
+ * small reads, "range" for other reads, and "nextPage" for the later steps of a list.
+ *
+ * All methods reject with the errors of `ReadGate.open` and `ReadQueue.run`, and count the bytes of
  * their results for `dkv top`. Streams that get their data in another way call `countSent` or
  * `countEvents`.
  *
@@ -373,7 +376,9 @@ export class ReadService {
 
   /**
    * Reads a range in pages, all at one revision, even if that revision is compacted meanwhile. Only
-   * the last page can have `more`: if the range has more keys than the limit.
+   * the last page can have `more`: if the range has more keys than the limit. If `hiddenUntilMs` is
+   * set, the pages may leave out keys whose TTL had ended by that Unix time. A call that continues
+   * the list must pass that time on, or it would return these keys.
    */
   async *list(
     options: ListCallOptions,

@@ -92,7 +92,11 @@ export class WatchWriter {
     this.whenFree(() => this.#writer.write(response));
   }
 
-  /** See `WatchOptions.deliver`. */
+  /**
+   * Takes the events of a watch, as `WatchOptions.deliver` describes; false if the watch must
+   * deliver them again later. `through` is the last revision that is complete with these events. So
+   * a part that isn't the last of its revision belongs to the revision `through + 1`.
+   */
   deliver(to: Receiver, events: Events, through: number): boolean {
     const { watchId } = to;
     if (!this.hasRoom(watchId)) return false;
