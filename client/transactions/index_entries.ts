@@ -101,7 +101,9 @@ export class IndexChanges {
 
   /**
    * Estimates, without a read, whether the writes change the records in a range, or with
-   * `countOnly` their number. Call it only after the last write.
+   * `countOnly` their number. Call it only after the last write. The estimate may be wrong: it only
+   * decides which calls of the client try again one at a time after a conflict
+   * (`TransactionRun.contested`).
    */
   affects(range: Span, { countOnly }: { countOnly: boolean }): boolean {
     this.#deletesUnknown ??= this.#noteCached();
