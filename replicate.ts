@@ -467,6 +467,7 @@ export class Replica implements ReplicaStatus {
    */
   #onSnapshot({ term, meta }: Received<"snapshot">): void {
     if (term > this.term) this.#becomeFollower(term, null);
+    // A valid sender's term is never below the term of the snapshot's last entry, `meta.term`.
     if (this.#role === "leader" || meta.term > term) return;
     if (this.#role !== "follower") this.#becomeFollower(this.term, null);
     this.#follower.snapshot(meta, this.#leader);

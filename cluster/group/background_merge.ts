@@ -16,11 +16,15 @@ export function mergeInBackground(
   disk: ReplicaStorage,
 ): boolean {
   const { rows } = disk;
-  // During a long entry, no commit could take the written pages out of the memory.
+  // During a long entry, no commit could take the written pages out of the memory. And the open
+  // transaction must not grow if it is too large already (`isOverdue`), or if its commit has failed
+  // on a full disk (`isPostponed`).
   if (disk.isInEntry || rows.commits.isOverdue || rows.commits.isPostponed) {
     return false;
   }
-  // An idle replica makes no commit that would continue the checkpoints after a reader has left.
+  // The write-ahead log has a _backlog_ if its checkpoints are behind, if a reader of the SQLite
+  // file holds them up, or if the next commit fills the log. An idle replica makes no commit that
+  // would continue the checkpoints after such a reader has left.
   if (rows.commits.hasWalBacklog) rows.commits.shrinkWal();
   const hasMerged = !rows.commits.hasWalBacklog && merges.mergeAhead();
   // Without this request, the merge would wait up to half a minute for the next regular commit.

@@ -15,8 +15,10 @@
  *
  * A replica commits its file and lies dormant about ten seconds after its last request. A database
  * with a lease, such as the lease of a listener, is never idle. The price: an idle database keeps
- * its history up to five minutes longer, and the first restart doesn't count the idle time towards
- * the age of that history.
+ * its history up to five minutes longer. And its leader writes no entries just to record the log
+ * time, so after a restart, the idle time doesn't count towards the age of that history. Further
+ * restarts don't repeat that loss: a group with history from before a restart does write such
+ * entries (`isEntryDue` in `cluster/group/leader_duties.ts`).
  *
  * @module
  */

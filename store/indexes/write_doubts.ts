@@ -76,6 +76,8 @@ export class WriteDoubts {
 
   /** False if the client of a write may have records of a ready index left to check. */
   areChecked(found: FoundIndex, check: IndexCheck): boolean {
+    // If the client has more upgrades than the index tracks, a record can be doubtful for that
+    // client without having a doubt, so the search below would prove nothing.
     if (!tracksAll(found, check.upgrades)) return false;
     const { mvcc, definitions, state } = this.#store;
     const tenant = found.tenantPrefix ?? "";
@@ -98,7 +100,8 @@ export class WriteDoubts {
       sure.add(tenant);
     }
     // The doubts sort by kind, and then by revision. So each round jumps over all checked doubts of
-    // one kind, and reaches either an unchecked doubt or the next kind.
+    // one kind, and reaches either an unchecked doubt or the next kind. To bound the work of a
+    // write, too many kinds count as unchecked.
     for (let passed = 0; doubt !== null; passed++) {
       const rest = checked.rangeAfterChecked(doubt);
       if (rest === null || passed === KINDS_PASSED_MAX) return false;

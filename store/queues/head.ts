@@ -73,6 +73,7 @@ export function hasTimer({ state }: MessageHead): boolean {
  */
 export function timerMsOf(head: MessageHead): number {
   if (head.state === "delayed") return head.dueAtMs;
+  // For a completed message, `dueAtMs` is the time at which the message ended.
   return head.keptUntilMs > 0 ? head.keptUntilMs : head.dueAtMs + head.keepIdMs;
 }
 
@@ -92,8 +93,8 @@ export const ORDER = {
     b.priority - a.priority || a.turn - b.turn || a.number - b.number,
   delayed: (a, b) =>
     a.dueAtMs - b.dueAtMs || a.turn - b.turn || a.number - b.number,
-  // Reruns come last, because they wait for a message with their id and not for an ordering
-  // key.
+  // A "rerun" is blocked behind the running message with the same id. Reruns come last, because
+  // they don't wait for an ordering key.
   blocked: (a, b) =>
     Number(a.isRerun) - Number(b.isRerun) ||
     compareTexts(a.orderingKey, b.orderingKey) ||
