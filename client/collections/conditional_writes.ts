@@ -84,6 +84,9 @@ export async function putIfUnchanged(
   const [, { key, modRevision: _, value, keepTtl, ...put }] = splitOptions(
     options,
   );
+  // A put would remove the TTL, whereas `set` replaces only the value. `set` needs an existing key,
+  // which the comparison of the revision ensures. `REQUIRED_INDEXES` names the collection's unique
+  // indexes, without which the store must refuse the write.
   const write: Operation & RequiredIndexes = keepTtl
     ? {
       type: "modify",

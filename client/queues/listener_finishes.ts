@@ -70,6 +70,7 @@ export class Finishes {
       this.#batches.clear();
       for (const batch of batches) {
         while (batch.length > 0) {
+          // Every cluster accepts a transaction of this size, whatever its settings are.
           void this.#send(
             batch.splice(0, CLIENT_LIMITS.transactionOperationsSettingMin),
           );

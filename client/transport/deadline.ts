@@ -125,6 +125,7 @@ export class Deadline extends Timeout {
   /**
    * Returns the options for the next step: the time that is left, and the signal. If the call has
    * no timeout, the options have none either, so that the step gets the timeout of the client.
+   * Through `STEP_OF`, the step tells this call when the step moves up or gets an answer.
    *
    * @throws {DkvError} DEADLINE_EXCEEDED, or the reason of the abort.
    */
@@ -167,6 +168,7 @@ export class Deadline extends Timeout {
     failure?: string | (() => string),
   ): Promise<Result> {
     const signal = this.#signal;
+    // `attend` only matters in a Cloudflare Worker, which could cancel a waiting request as hung.
     return attend(
       new Promise((resolve, reject) => {
         const fail = (error: unknown) => (end(), reject(error));

@@ -1,6 +1,8 @@
 /**
  * The operations of a pipeline that wait to be sent, for the first time or again. New operations
- * wait in the pipeline's line (`line.ts`). Operations that return go ahead of that line.
+ * wait in the pipeline's line (`line.ts`). Operations that return go ahead of that line. An
+ * operation is _settled_ once its caller has a result or an error, or once it has left for another
+ * pipeline.
  *
  * ```text
  *   push ─▶ in line ─▶ shift
@@ -114,6 +116,7 @@ export class SendQueue {
 
   /** Call when an operation is settled. */
   remove(pending: PendingOperation): void {
+    // An operation that was sent has left `#line` already.
     if (pending.attempts === 0) this.#line.leave(pending);
     if (this.#parked.size > 0) this.#parked.delete(pending);
     this.unparkBehind(pending);
