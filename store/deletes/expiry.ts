@@ -96,7 +96,7 @@ export class Expiry {
     this.#store = store;
   }
 
-  /** See {@linkcode StoreState.expiredUntilMs}. */
+  /** The Unix time up to which keys have expired: see {@linkcode StoreState.expiredUntilMs}. */
   get untilMs(): number {
     return this.#store.state.expiredUntilMs;
   }
@@ -123,6 +123,7 @@ export class Expiry {
     const hasExpired = expired.exist;
     const debt = hasExpired ? state.expiryDebt : null;
     state.expiryDebt = debt === null ? null : 0;
+    // If the clocks were set back, the keys that reads have hidden already must not return.
     state.expiredUntilMs = Math.max(
       state.wallTimeMs,
       hasExpired ? this.untilMs : 0,
@@ -152,7 +153,7 @@ export class Expiry {
     if (!isComplete) state.expiryDebt ??= 0;
   }
 
-  /** Deletes one batch of each backlog. */
+  /** Runs the command `expire`: deletes one batch of each backlog, of leases and of TTLs. */
   *advance(): Steps<void> {
     const { leases, limits: { expiryBatchWork }, state } = this.#store;
     if (this.#isPaused || state.restore?.isLoading) return;
@@ -355,6 +356,7 @@ export class Expiry {
       if (record === null) continue;
       if (this.#isPaused) return false;
       // The first record is deleted even if it exceeds the allowance, or it could never expire.
+      // `isKeyFree` means that the bytes of its key don't count toward the allowance.
       const isFirst = mvcc.revision < revision;
       const oldParsed = yield* reserveDelete(record, costs, {
         isKeyFree: isFirst,

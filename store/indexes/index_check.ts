@@ -67,6 +67,7 @@ export class CheckedRecords {
 
   /** The records of a kind that haven't changed after this revision need no check. */
   revisionFor(kind: string): number {
+    // `upgrades` is the number of the client's upgrades, and so the version of a current record.
     const { upgrades, harmlessKinds } = this.#check;
     const version = versionOfKind(kind);
     // A record of a newer release is invalid, so no read disagrees with its entries.
@@ -98,7 +99,9 @@ export class CheckedRecords {
     const { upgrades, needsProof } = this.#check;
     if (mark?.upgrades !== upgrades) return 0;
     // A mark is "proved" if the upgrades alone have shown that the records agree with the index, so
-    // that the mark holds for every schema. A client with `needsProof` trusts no other mark.
+    // that the mark holds for every schema. Marks from clients of dkv 0.5.0, or from before cluster
+    // version 16, aren't proved. A check with `needsProof`, which later clients set if they have
+    // upgrades, relies only on a proved mark.
     return mark.isProved || !needsProof ? mark.revision : 0;
   }
 }

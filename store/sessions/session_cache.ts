@@ -239,6 +239,8 @@ export function newSession(
 function toSessionRow(session: Session): SessionRow {
   const results: StoredResult[] = [];
   session.results.forEach((result, sequence) => {
+    // The error WRONG_SHARD has the hash position of the refused key. The protobuf message of an
+    // error has no field for that position, so the row keeps the position beside the result.
     const foreignPosition = result.type === "error"
       ? result.foreignPosition
       : undefined;

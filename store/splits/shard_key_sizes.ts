@@ -1,6 +1,7 @@
 /**
  * Estimates which shard key holds most of a shard's data. All keys and queues with one shard key
- * stay together, so a split can't shrink a shard that is large because of one shard key.
+ * stay together, so a split can't shrink a shard that is large because of one shard key. The
+ * advice on splits (`cluster/placement/split_advice.ts`) uses the estimate to recognize that case.
  *
  * @module
  */
@@ -19,7 +20,10 @@ import { VERSION_OVERHEAD_BYTES } from "../versions/block_meta.ts";
 const SAMPLES_MAX = 1000;
 /** Each estimate replaces only this many of the samples: some neighbouring keys at a few places. */
 const NEW_SAMPLES = { places: 4, keysPerPlace: 8 } as const;
-/** Very long keys make the sample smaller (`store/budgets/key_slots.ts`). */
+/**
+ * Bounds the memory of the sample. A short key takes one slot, and a long key takes several
+ * (`store/budgets/key_slots.ts`), so very long keys make the sample smaller.
+ */
 const SAMPLE_SLOTS = 4 * SAMPLES_MAX;
 const ALL_DATA = { start: "", end: null };
 
