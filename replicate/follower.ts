@@ -4,7 +4,8 @@
  * append and heartbeat comes from the leader of the current term.
  *
  * The follower does no I/O. It emits effects (`effect.ts`), which "the group" performs: the class
- * `Group` in `cluster/group/group.ts`.
+ * `Group` in `cluster/group/group.ts`. Each reply waits until the term and the vote are durable. If
+ * `sendWhenDurable` gets an index, the reply also waits until the log is durable up to that index.
  *
  * @module
  */

@@ -3,9 +3,10 @@
  * extending, reusing and deleting. A chore never touches a segment that gets frames, so its syncs
  * can run in the background.
  *
- * A _spare_ is a segment for future frames. The _reserve_ here is the space that the journal
- * allocates in advance, so that it can write on a full disk. A new _salt_ makes all frames of a
- * segment invalid (`journal_salt.ts`).
+ * A _frame_ is what one write of `journal.ts` appends, such as log entries and votes. A _spare_ is
+ * a segment for future frames. The _reserve_ here is the space that the journal allocates in
+ * advance, so that it can write on a full disk. A new _salt_ makes all frames of a segment invalid
+ * (`journal_salt.ts`).
  *
  * ```text
  *   create   make the file, sync the folder, write the salt, sync the file
@@ -225,6 +226,7 @@ export class SpareSegments {
     const { reserveBytes, segmentBytes } = this.#options;
     const isWanted = this.#spares.length < SPARES_MIN ||
       this.allocatedBytes < 2 * reserveBytes;
+    // A segment grows beyond `segmentBytes` if it gets a frame that is larger than a segment.
     return isWanted && oldest.segment.bytes <= 2 * segmentBytes
       ? this.#reuse(oldest)
       : this.#delete(this.#released.shift()!);

@@ -52,7 +52,12 @@ export class BackupView {
     throw new DkvError("DATABASE_RESTORING", `${name} is being restored`);
   }
 
-  /** Keeps the rows from a revision on, or `ALL_ROWS`, until the result is called. */
+  /**
+   * Keeps the rows from a revision on, until the result is called. `ALL_ROWS` (`compaction.ts`) in
+   * place of a revision keeps every row, for a full backup. While the disk is short of space, a pin
+   * gives way after a short time. A backup renews its pin in each step, so that time counts from
+   * the start of the backup.
+   */
   pin(revision: number): () => void {
     const { rowRemoval, logTimeMs } = this.#replica;
     return rowRemoval.pin(revision, logTimeMs, {

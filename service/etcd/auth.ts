@@ -63,9 +63,11 @@ function plainPassword(
 }
 
 export function serveAuth(context: EtcdContext): Served[] {
+  // A node serves these methods itself, even if it has no replica of the client's database.
   const member = memberContext(context);
   // etcd's Go client (3.5) logs in again for each stream, and cancels its watches if the login
-  // fails with "no leader". So a node accepts logins during an election.
+  // fails with "no leader". So a node accepts logins during an election. `inDatabase: null` says
+  // that a login concerns the whole cluster, and not one database.
   const forLogins = { ...context, inDatabase: null, needsNoLeader: true };
   return [
     ...serve(etcd.AUTH_METHODS, member, AUTH),
