@@ -3,8 +3,9 @@
  * each must hide and protect the "foreign" state, which the other shard owns now.
  *
  * A _position_, here, is the number that the hash of a shard key gives to its keys, and a shard
- * owns a range of positions (`proto/formats/shard_layout.ts`). The shard may have foreign keys
- * while its `trimCursor` isn't null, and in its history before `trimmedRevision`.
+ * owns a range of positions (`proto/formats/shard_layout.ts`). A database is created with `base`
+ * shards of `INITIAL_WIDTH` positions each. A shard may have foreign keys while its `trimCursor`
+ * isn't null, and in its history before `trimmedRevision`.
  *
  * A call states how many shards its client knows. The caller is "stale" if this shard has split
  * since, which means that the number is below the shard's `shardsMin`. A stale caller can write
@@ -290,6 +291,7 @@ export class Ownership {
     if (shard === null || caller.type === "trusted") return null;
     const known = knownShardsOf(caller);
     if (known !== undefined && known < shard.shardsMin) {
+      // A request without keys, leases or history, such as a read of a role, can miss no key.
       if (!usesData(access)) return null;
       const missed = this.#firstMissed(known);
       if (missed === undefined || revision <= 0 || revision > missed.revision) {
@@ -331,7 +333,8 @@ export class Ownership {
 
   /**
    * The first split that a stale client doesn't know. Undefined if that split happened before this
-   * group was created, as in a restored database.
+   * group was created, as in a restored database. Each child gets the next free number, so a client
+   * that knows `known` shards knows exactly the children with lower numbers.
    */
   #firstMissed(known: number): PastSplit | undefined {
     if (known < (this.#initial?.shardsMin ?? 0)) return undefined;

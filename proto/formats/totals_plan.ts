@@ -2,7 +2,12 @@
  * The _totals_ of a scan are the counts and sums of its matching records. The request names the
  * paths to add up (`of`), the paths to group by (`groupBy`), and perhaps an array whose elements
  * count one by one (`each`). The plan has these paths, compiled. It reads one record at a time, and
- * holds what that record adds until `group_totals.ts` has added it.
+ * holds what that record adds until `group_totals.ts` has added it. A _group_, here, is the records
+ * with the same values for `groupBy`, as in SQL.
+ *
+ * Both the store and the client use a plan. The store adds up the stored records, and sends each
+ * record that its plan refuses to the client. The client reads that record, and tries again with
+ * its own plan. A `RecordRefusal` becomes an error only in that last attempt.
  *
  * @module
  */
@@ -87,6 +92,7 @@ export class GroupField {
   }
 
   read(fields: PickedFields, reading: Reading): RecordRefusal | null {
+    // The schema may fill a gap, or refuse a value of another type, so only the client can tell.
     const { values, count, hasGap } = this.path.read(fields);
     if (hasGap && reading === "beforeSchema") return LEFT_TO_READ;
     for (let at = 0; at < count; at++) {
@@ -106,7 +112,9 @@ export class GroupField {
 
 /** What a plan needs from its filter. */
 export interface PlanOptions {
+  /** Collects the top-level fields that the scan must take out of each record. */
   readonly picked: PickedNames;
+  /** Refuses a record in which two watched paths lead through the same array. */
   readonly shared: SharedArrays;
   /** The paths of all conditions. */
   readonly tested: readonly PropertyPath[];
@@ -139,7 +147,8 @@ export class TotalsPlan {
     // Two paths through one array, such as `lines.sku` and `lines.cents`, could mean the same
     // element or any two. `shared.watch` makes the scan refuse a record with such an array.
     for (const first of [...summed, ...grouped]) {
-      // A condition on `lines.cents` would seem to choose the lines whose `cents` are added.
+      // A grouped path may also be in a condition. A summed path through an array may not: a
+      // condition on `lines.cents` would seem to choose the lines whose `cents` are added.
       const allowsSame = grouped.includes(first);
       const others = [...grouped, ...tested];
       shared.watch(first, { others, isTotaled: true, allowsSame });

@@ -15,6 +15,9 @@
  * | `index_reader.ts` | finds a definition for a reader, at any revision    |
  * | `doubts.ts`       | tells which records a client's read might change    |
  *
+ * These parts put and delete the keys of indexes through `index_writer.ts`. `write_doubts.ts` notes
+ * the doubts of each write, and `doubt_tracking.ts` adds the missing doubts of existing records.
+ *
  * @module
  */
 

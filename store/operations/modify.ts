@@ -98,6 +98,8 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
   },
 
   apply(request, execution) {
+    // This first phase only checks. The function that it returns makes the change, and is called
+    // once all operations of the transaction have passed their checks.
     const { key, returnPrevious } = request;
     const { mvcc, keys, limits: { valueBytesMax } } = execution;
     // No other operation of the transaction may write the key, so its value can't change meanwhile.
@@ -120,6 +122,8 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
       key,
       value,
       lease,
+      // A key that keeps its lease or TTL ignores `ttlMs`. So a counter expires that long after its
+      // first addition, and not after its last.
       ttlMs: lease ? undefined : request.ttlMs,
     };
     const error = execution.announcePut(write, request.requiredIndexes) ??
