@@ -139,7 +139,10 @@ export class NodeResources {
     });
   }
 
-  /** The budgets for a new connection. */
+  /**
+   * The budgets for a new connection. With a `bytesMax` of Infinity, only the node's limits apply.
+   * That is for a connection on which another node passes on the calls of all its clients.
+   */
   newOutput(
     bytesMax: number = this.#share * LIMITS.connectionUnsentBytesMax,
   ): OutputBudgets {

@@ -210,6 +210,8 @@ function createAnnouncer(
 ): (node: NodeProcess, line: string) => void {
   const web = config.nodes.find(({ http }) => http !== null);
   const addresses = config.nodes.map(({ address }) => address).join(",");
+  // The suggested commands need no `--endpoints` if the nodes begin with the default addresses, or
+  // if a single local node has the first default address.
   const isDefault = addresses.startsWith(DEFAULT_ENDPOINTS) ||
     (isForDevelopment(config) && DEFAULT_ENDPOINTS.startsWith(`${addresses},`));
   const endpoints = isDefault ? "" : ` --endpoints ${addresses}`;

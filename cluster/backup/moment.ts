@@ -15,6 +15,9 @@
  *   --at     certain      │ refused      │ certain
  * ```
  *
+ * A `Point` is the revision and the clocks after one log entry: its stamp, era and shift, and the
+ * log time, `timeMs`. A `Boundary` is two adjacent points.
+ *
  * @module
  */
 
@@ -159,6 +162,7 @@ function* read(
   const reading = {
     after,
     aheadMs: clocks.shiftMs - now.shiftMs,
+    // The time of day goes on without a leader, but the log time doesn't.
     unobservedMs: steadyMs(to) - steadyMs(from) - (to.timeMs - from.timeMs),
   };
   if (!isInside) return { ...reading, before: null, kind: "outside" };

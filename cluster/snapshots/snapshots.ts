@@ -82,7 +82,7 @@ class ReceivedFile implements IncomingFile {
   readonly #loader = new StoreLoader();
   /** Settles when all operations so far have ended. After a failure, no further operation runs. */
   #work: Promise<void> = Promise.resolve();
-  /** The open file; null until it is complete. */
+  /** The received file, opened with SQLite; null until the file is complete. */
   #draft: Draft | null = null;
   #unsyncedBytes = 0;
   #isRemoved = false;
@@ -161,6 +161,7 @@ class ReceivedFile implements IncomingFile {
       priority: "bulk",
     });
     const verifying = files.workers.verify(this.#path);
+    // Both must end before a failure is reported, because `remove` then deletes their file.
     await Promise.allSettled([loading, verifying]);
     await verifying;
     await loading;

@@ -105,6 +105,7 @@ export class KeysWatch implements BodySource {
         service.reads.countSent(entryBytes(entry), access, this.#options);
       }
       const entryIfChanged = entry && fromEntry(entry, database);
+      // With `changed: false`, clients would treat an unchanged key as if it didn't exist.
       return { changed: true, entryIfChanged };
     });
     const message = encode(writeWatchOutput, { status: "readSuccess", keys });
