@@ -3,7 +3,10 @@
  * hands ready messages to the listeners that `hand_out.ts` chooses. So the commit that enqueues a
  * message, or completes the previous one, also claims it, and listeners neither poll nor compete.
  *
- * A listener is a key that is attached to a lease. It is "lost" when that lease ends.
+ * A listener is a key that is attached to a lease. It is "lost" when that lease ends. Its "stream"
+ * is the call of `Listen` that sends it its messages, and is named by a random number. A listener
+ * for all tenants can also set a "capacity": how many messages it wants to hold at once in this
+ * shard (`capacities.ts`).
  *
  * A "head" is the part of a message that stays in memory. Its "holder" is the listener that has the
  * message, and is "shared" if it listens to the declaration for all tenants. A "suspect" is a
@@ -251,7 +254,8 @@ export class Listeners {
     for (const name of listenersOf(this.#writer.mvcc, baseOf(queue.queue))) {
       this.#remove(queue, name);
     }
-    // A backup reads the keys and the state of a queue at different moments.
+    // A backup reads the keys and the state of a queue at different moments. So after a restore,
+    // the state may have the capacity of a listener that has no key.
     for (const { holder } of queue.state.capacities) {
       this.#capacities.remove(queue, holder);
     }
@@ -316,10 +320,12 @@ export class Listeners {
       if (this.#keys.stepBudget.meter(WORK.visit)) yield;
       const reason = reasonOf(head);
       if (!reason) continue;
+      // If `queue` is a declaration, the message itself is in the queue of its tenant.
       const home = this.#changes.open(head.queue);
       if (reason === "unstarted") this.#messages.takeBack(home, head);
       else this.#messages.release(home, head, reason);
-      // A message of Deno KV that dies may replace indexed records.
+      // After too many crashes, a message of Deno KV dies, and is written to `keysIfUndelivered`.
+      // If that replaces indexed records, their index entries must follow, which is the "upkeep".
       if (this.#keys.hasUpkeep) yield* this.#keys.finishUpkeep();
       count++;
     }

@@ -105,7 +105,8 @@ export class RangeReader {
     const metas = sortTarget === "key"
       ? byKey
       : yield* this.#sort(query, count);
-    // The size of all entries doesn't depend on their order.
+    // The size of all entries doesn't depend on their order, so a plain scan can measure them. But
+    // entries that `#selected` keeps for the pages must be in the order of the response.
     const measured = this.#selected === null && wanted === count
       ? byKey
       : metas;
@@ -149,7 +150,10 @@ export class RangeReader {
     return this.#source().timer.isUp;
   }
 
-  /** A `Meter` that also counts the keys that scans have visited. A pause forgets entries. */
+  /**
+   * A `Meter` that returns true if the step must end, and then forgets the selected entries.
+   * `#scan` and `#look` add their keys to `#visited` themselves, so their callers pass 0.
+   */
   #meter(keys: number): boolean {
     this.#visited += keys;
     if (this.#visited < this.#keysPerStep && !this.isTimeUp) return false;

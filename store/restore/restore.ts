@@ -18,6 +18,7 @@
  *
  * A restore fails where it would leave a running voter less than its headroom of 32 MiB of disk, or
  * less than a tenth of the memory for messages, because a full node refuses the writes of all its
+ * databases. The leader checks that (`cluster/group/batcher.ts`), unless the cluster has no other
  * databases. A node deletes the files of a discarded restore in steps. In `default`, one SQL
  * statement removes all that was loaded, which blocks the node and may cause an election.
  *
@@ -316,6 +317,8 @@ export class Restore {
         `Block ${step.block} of the restore arrived before block ${state.blocks}`,
       );
     }
+    // `value` has the versions, which must all come first. The keys of a lease are counted when the
+    // lease is loaded, and the entries of indexes are derived from the loaded records.
     if (step.value.length > 0 && leases.next !== undefined) {
       return malformed("keys follow leases");
     }
@@ -460,6 +463,7 @@ export class Restore {
     }
     const error = users.restore(step.users);
     if (error !== null) return error;
+    // `secret` signs the tokens of logins. With a secret, the restore enables authentication.
     if (secret !== "") {
       users.apply({ type: "enableAuth", secret, addRoot: true });
     }
