@@ -202,6 +202,7 @@ export class Requests {
     if (proposals.queued === 0 || role === "leader" || leader === null) {
       return false;
     }
+    // The first test only saves time: `submittedBytes` is never larger, but walks the whole queue.
     return proposals.bytes < FORWARDED_BYTES_MAX ||
       proposals.submittedBytes < FORWARDED_BYTES_MAX;
   }

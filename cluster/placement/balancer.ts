@@ -17,6 +17,12 @@
  * A _draining_ node is a node from which an operator wants all replicas moved away. A group's
  * _former_ replicas are the replicas that it is moving away from, which may still be members.
  *
+ * In the model (`planned_cluster.ts`), a group's `hosts` are where the catalogue wants replicas,
+ * its `voters` are the hosts that vote now, and its `replicas` are the nodes of the `hosts` that
+ * still exist. A group `isFixed` if it gets no further transfer or balancing move in this call. A
+ * node `isAvailable` if it is up, has disk space and isn't draining. It `mustLeave` if it is
+ * draining or has been down for long. Its `amounts` are its load, bytes, replicas and leaders.
+ *
  * @module
  */
 
@@ -365,8 +371,9 @@ function repairReplicas(
   for (const need of needs) {
     const { planned, reason, from } = need;
     const { group } = planned;
-    // A failed replacement is redirected or undone, even if the group has too many replicas.
-    // Dropping its target would also drop its source, even while other replicas are down.
+    // A failed replacement is redirected or undone, even if the group has too many replicas. The
+    // move's source is already missing from `hosts`. So if the balancer only dropped the target,
+    // the group would lose both replicas, even while other replicas are down.
     const isSurplus = group.hosts.length > group.replicasWanted &&
       !group.hasFormer;
     if (!isSurplus && cluster.copyBytes >= limits.repairBytesMax) break;
@@ -542,7 +549,8 @@ function chooseTarget(
   );
   const best = bestNode(free, { others, cost, conflictsMax });
   // If no other node can take the replica, it goes back to the node that has lost it through a new
-  // disk or a damaged file, even if that node is draining.
+  // disk or a damaged file, even if that node is draining. `vacated` is the host whose replica was
+  // last dropped without a replacement.
   const keeper = from ?? group.vacated;
   if (best !== null || keeper === undefined) return best;
   const node = cluster.storingNodeOf(keeper);
