@@ -173,6 +173,7 @@ export class Table {
     }
     const collection = this.#collection.in(tx);
     if (row.id !== old.id) await collection.delete(`${old.id}`);
+    // Without the option `keepTtl`, a collection refuses to replace a record that has a TTL.
     return (await collection.put(`${row.id}`, row, { keepTtl: false })).value;
   }
 
@@ -261,6 +262,8 @@ export class Table {
         if (++matched > offset) page.push(row);
         if (matched >= end) return page;
       }
+      // No candidates are left. Only rows that were found by their ids exceed the limit, and they
+      // all come at once.
       if (read !== limit) return page;
       limit = limit * factor > max ? Infinity : limit * factor;
     }

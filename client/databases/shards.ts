@@ -142,8 +142,9 @@ export class Shards {
 
   /**
    * Call after DATABASE_REPLACED. Returns the way to the restored `default`, which only live views
-   * may take, because they carry nothing over from the old data. Null for any other database: it
-   * has been deleted, and its name may now belong to somebody else.
+   * may take. A _live view_ repeats a function that only reads (`live/live_view.ts`), so it carries
+   * nothing over from the old data. Null for any other database: it has been deleted, and its name
+   * may now belong to somebody else.
    */
   afterRestore(): Shards | null {
     const { connections, pin } = this.endpoints;
@@ -379,7 +380,9 @@ export class Shards {
     deadline: Deadline,
   ): Promise<void> {
     const failure = "No node named the new shards";
-    // A name from a watch's token can have the right base while a lazy client assumes another.
+    // Until `isReported`, a lazy client only assumes its layout, so `isEnough` proves nothing. For
+    // example, a watch that resumes takes its shards' names from its token. If the assumed base is
+    // wrong, a name with the right base would seem outdated.
     const { sharding } = this.endpoints;
     for (let ms = POLL_MS.first; !sharding.isReported || !isEnough(); ms *= 2) {
       // The search logs the client in again if necessary, and fails if the database is gone.

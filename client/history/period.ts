@@ -1,6 +1,7 @@
 /**
  * The two revisions between which a diff or a revert works in one shard, and the pages of their
- * differences.
+ * differences. A _diff_ lists the keys that differ between the two revisions, and a _revert_ takes
+ * these changes back.
  *
  * @module
  */

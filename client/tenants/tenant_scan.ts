@@ -1,7 +1,7 @@
 /**
  * Reads the names of all tenants, or their records with one prefix (`ScanTenants` in
- * `proto/kvstore.proto`). For `Tenants.list`, it merges the pages of all shards. For a migration,
- * it reads one shard.
+ * `proto/kvstore.proto`). For `Tenants.list`, it merges the pages of all shards. For
+ * `TenantCollections.migrate`, which rewrites the records of all tenants, it reads one shard.
  *
  * @module
  */

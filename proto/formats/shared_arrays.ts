@@ -42,7 +42,8 @@ export class SharedArrays {
   /**
    * Makes `check` refuse the records in which `first` and one of the `others` lead through the same
    * array. All paths begin at the top of the record. Two equal paths are allowed. Without
-   * `allowsSame`, they are allowed only if their sole array is the field at their end.
+   * `allowsSame`, they are allowed only if their sole array is the field at their end. That is for
+   * sums: a condition on `lines.cents` would seem to choose the lines whose `cents` are added.
    */
   watch(
     first: PropertyPath,

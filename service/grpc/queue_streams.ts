@@ -62,7 +62,7 @@ export async function* listen(
   const { lease } = request;
   const stream = randomInt(1, 2 ** 48); // Differs among the streams of one listener.
   let sentThrough = 0;
-  /** The version of `exhausted` in the last response. */
+  /** The version of the capacity in the last response's `exhausted`. Each change raises it. */
   let sentVersion: number | undefined;
   let mayBeListening = false;
   using changes = new QueueChanges(target);
@@ -168,6 +168,8 @@ export async function* watchMessage(
 
   function readNews(views: Views) {
     const end = messageWaiters.endFor(waiter);
+    // Unlike its changes of keys, a paused transaction's changes of queues are visible at once. It
+    // is then too early to read, because the client would see only a part of the transaction.
     if (end === undefined && views.queues.isInTransaction) {
       return { messages: [], isEarly: true };
     }
