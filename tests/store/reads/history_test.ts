@@ -2,6 +2,7 @@
 
 import { assertEquals, assertLess } from "@std/assert";
 import { allSteps } from "../../../base/resources/scheduler.ts";
+import { STEP_READ_MS, StepTimer } from "../../../base/resources/step_timer.ts";
 import { leaseOfDeadline } from "../../../proto/formats/deadline.ts";
 import { EMPTY_STATE } from "../../../store.ts";
 import { type Key, rangeOf } from "../../../store/range.ts";
@@ -80,6 +81,27 @@ Deno.test("diff: recreated keys take room on a page, at any time", () => {
   };
   assertEquals(pageAt(0), [3, KEYS[PAGE_KEYS]]);
   assertEquals(pageAt(1000), [0, KEYS[PAGE_KEYS]]);
+});
+
+// The retry of a revert gets the result of its first attempt. If the retry's page ended later, the
+// client would go on after keys that no attempt has reverted.
+Deno.test("diff: a page ends at the same key on a slow disk", () => {
+  const keys = Array.from({ length: 400 }, (_, n) => `key${100 + n}`);
+  const pageWith = (timer: StepTimer) => {
+    const rows = new FakeRows();
+    rows.pages.timer = timer;
+    const store = loadStore(rows, EMPTY_STATE, TEST_LIMITS);
+    applyEntry(store, keys.map((key) => put(key, "old")));
+    const fromRevision = store.revision;
+    applyEntry(store, keys.map((key, n) => put(key, n % 20 ? "old" : "new")));
+    timer.add(STEP_READ_MS);
+    const history = new HistoryView(() => store, () => null);
+    const query = { range: ALL, fromRevision, toRevision: 0, wallMs: 0 };
+    const page = allSteps(history.diff({ ...query, limit: PAGE_KEYS }));
+    return [page.differences.length, page.next];
+  };
+  assertEquals(pageWith(new StepTimer()), [PAGE_KEYS, keys[200]]);
+  assertEquals(pageWith(new StepTimer(STEP_READ_MS)), [PAGE_KEYS, keys[200]]);
 });
 
 Deno.test("versions: a key's puts and deletes are listed in order, with a search for each batch", () => {
