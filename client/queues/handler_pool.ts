@@ -69,7 +69,8 @@ export class HandlerPool {
   /** Frees the credit of a job whose run has ended. Call {@linkcode dispatch} next. */
   release(held: HeldJob): void {
     this.#runCount--;
-    // A refused job has no credit already, and stays refused until its next run.
+    // A job is `refused` if its handler has failed through no fault of its own, and will run again.
+    // Such a job has already given up its credit, and keeps its state until its next run.
     if (held.hasHandler) held.moveTo("ended");
   }
 

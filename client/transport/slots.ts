@@ -169,7 +169,10 @@ export class Slots {
     ticket.state = "ended";
   }
 
-  /** After a conflict, the error of the call's own timeout says more: it names the busy key. */
+  /**
+   * The line doesn't refuse a call that has lost a commit to a conflict with another write. The
+   * error of such a call's own timeout says more, because it names the busy key.
+   */
   #refusalOf(ticket: Ticket, nowMs: number): DkvError | undefined {
     if (ticket.timeout.conflicts > 0) return undefined;
     return this.#line.refusalOf(ticket, nowMs);
