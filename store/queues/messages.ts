@@ -25,8 +25,8 @@
  * - `attempts` counts the deliveries that have ended without a completion, unless the message was
  *   taken back as unstarted. `failures` counts the failed deliveries that have used up a retry.
  * - `losses` counts the listeners that were lost while they held the message, since its last
- *   failure. After several losses, the message is _isolated_: its listener gets no further message
- *   while it runs. `crashes` counts the losses that are blamed on the message.
+ *   failure. After several losses, the message is _isolated_ (`isAlone`): its listener gets no
+ *   further message while it runs. `crashes` counts the losses that are blamed on the message.
  * - `hasSharedHolder` is true if the message's listener serves the queues of all tenants.
  *
  * @module
@@ -289,7 +289,8 @@ export class Messages {
     if (orderingKey === "" || queue.isOrderingKeyTaken(orderingKey)) return;
     const next = queue.firstBlocked(orderingKey);
     if (next === undefined) return;
-    // A rerun keeps its turn even if the message that it waits for has another ordering key.
+    // No later message may overtake a rerun with this ordering key, even if the rerun waits for a
+    // running message with another ordering key.
     const rerun = queue.firstRerunWith(orderingKey);
     if (rerun !== undefined && rerun.arrival < next.arrival) return;
     this.#index.update(next, { state: this.#stateUntil(next.dueAtMs) });
@@ -346,6 +347,7 @@ export class Messages {
   ): void {
     const result = (head.hasSucceeded ? this.#index.note(head) : finish)
       ?.result;
+    // The time for which the job has waited in its listener doesn't count as time of its run.
     const deliveredAtMs = head.deliveredAtMs + (finish.waitedMs ?? 0);
     this.#count(queue, "completed");
     this.#changes.messageEnds(head, {

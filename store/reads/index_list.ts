@@ -90,7 +90,10 @@ export function* listIndexes(
   return { indexes, cursor: "" };
 }
 
-/** The first tenants, each with its `/`, that have a flaw (`store/indexes/flaws.ts`). */
+/**
+ * The first tenants, each with its `/`, for which a declaration has failed. Such a tenant has a
+ * _flaw_: a key that marks duplicates, or a record that can't be indexed (`../indexes/flaws.ts`).
+ */
 function* tenantsWithFlaws(
   declaration: IndexPlace,
   view: IndexListOptions["view"],

@@ -1,7 +1,8 @@
 /**
  * Finds a key that a transaction could write twice, because a key may change only once per
  * revision. Deletes may overlap, because the second delete finds nothing left. Branches may write
- * the same keys, because only one branch runs.
+ * the same keys, because only one branch runs. In a footprint, the branches are the parts of an
+ * `either`, whereas every part of an `all` runs.
  *
  * The search sorts the writes. Comparing all pairs of 10,000 writes would stall the node.
  *
@@ -31,6 +32,7 @@ function search(footprint: Footprint, writes: Write[]): Key | null {
   if (footprint.type === "store") {
     const { key, from = key } = footprint;
     writes.push({ start: key, end: null, part: 0 });
+    // A rename also deletes its old key, `from`.
     if (from !== key) writes.push({ start: from, end: null, part: 0 });
   } else if (footprint.type === "delete") {
     const { range } = footprint;
