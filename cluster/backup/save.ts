@@ -37,7 +37,8 @@ export async function copyBackup(
 /**
  * Like {@linkcode copyBackup}, into a file that gets its name once it is complete and durable.
  * Only this user may read it: a backup contains all data, and the hashes of passwords.
- * An older file of that name may be renamed instead of replaced, which adds to the `warnings`.
+ * An older file of that name is renamed instead of replaced if it may have data that the new backup
+ * lacks, such as the data of another cluster (`last_copy.ts`). That adds to the `warnings`.
  */
 export function saveBackup(
   chunks: AsyncIterable<Uint8Array>,

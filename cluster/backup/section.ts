@@ -179,6 +179,7 @@ function begin(
   { group, name, parent, store, rows }: SectionSource,
   sinceIndex: number | null,
 ): BackupFrame {
+  // A section reads only the tables, so the buffered changes must be written there first.
   rows.endBlocks();
   const { appliedIndex, position, revision, timeMs, wallTimeMs, era, shiftMs } =
     store.state;

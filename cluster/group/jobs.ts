@@ -27,6 +27,10 @@ export type Job =
   /** Merges the key index. */
   | "merge";
 
+/**
+ * The scheduler's priority for each job. `apply` has the longest time slices, because writes wait
+ * for it. `bulk` has short slices, and `background` also pauses between its slices.
+ */
 const PRIORITIES = {
   apply: "apply",
   resume: "bulk",

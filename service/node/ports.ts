@@ -146,6 +146,7 @@ export class Ports {
     return new GrpcServer({
       resources: new NodeResources(scheduler, memoryLimitOf(config.settings)),
       counts: monitor.counts,
+      // The calls of other nodes are served even if there are too many connections.
       priority: PEER_SERVICE,
       // The server opens this path to find out how many file descriptors are free.
       readable: directory,
@@ -212,7 +213,8 @@ export class Ports {
   /**
    * True if an HTTP proxy lets other machines reach this node, and authentication is disabled. The
    * node then refuses calls over HTTP. It still serves gRPC, so that its operator can enable
-   * authentication.
+   * authentication. A node that other machines reach directly needs no such guard, because
+   * `isExposed` in `../admission.ts` protects such a node.
    */
   get #isHttpUnprotected(): boolean {
     const { config, id } = this.#options;
