@@ -108,6 +108,7 @@ export class Memtable implements Layer {
     return item === 0 ? null : new ArenaItem(this.#arena, item, key);
   }
 
+  /** A memtable has no Bloom filter that could rule a prefix out. */
   mayHavePrefix(): boolean {
     return true;
   }
@@ -147,7 +148,10 @@ export class Memtable implements Layer {
     }
   }
 
-  /** Calls `test` with the keys of a binary search. `test` itself keeps what it learns. */
+  /**
+   * Calls `test` with the keys of a binary search for the last key that passes. It returns nothing:
+   * `keyAt` in `tree_reader.ts` narrows a span inside its `test`, to find the span's n-th key.
+   */
   bisect(test: KeyTest): void {
     const countPassing = (items: Int32Array, size: number) =>
       firstFailing(size, (at) => test(this.#arena.keyOf(items[at]!)));

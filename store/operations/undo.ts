@@ -58,13 +58,14 @@ export function defineUndo(
       const { budget, closedTenants, mvcc: { revision } } = context.store;
       const writes = yield* budget.guard(plan(undo, context.store));
       if (writes === null) {
+        // This is no error: `succeeded: false` tells the node that no key has changed.
         return { type: "transact", revision, succeeded: false, results: [] };
       }
       if (!Array.isArray(writes)) return writes;
       const work = transact.apply(transactionOf(writes), context);
       const result = isSteps(work) ? yield* work : work;
       // An erased tenant is closed to new keys (`../deletes/closed_tenants.ts`). In log entries
-      // without the rule `keepsTenantsClosed`, an undo that puts one of its keys opens it again.
+      // from before cluster version 16, an undo that puts one of its keys opens it again.
       yield* closedTenants.reopenRestored(context.footprint, revision + 1);
       // The session of the client would keep thousands of results that nobody needs.
       return result.type === "transact" ? { ...result, results: [] } : result;

@@ -103,6 +103,7 @@ interface Entry {
 }
 
 export class Queues {
+  /** Writes the keys of queues. Its `begin` chooses the revision of the changes that follow. */
   readonly writer: QueueWriter;
   readonly messages: Messages;
   readonly listeners: Listeners;
@@ -111,6 +112,10 @@ export class Queues {
   readonly #keys: Keys;
   readonly #index: MessageIndex;
   readonly #settings: StoredQueueSettings;
+  /**
+   * The queues that {@linkcode endEntry} will serve. `open` adds a queue to them, so a call of
+   * `open` has an effect even if its result isn't used.
+   */
   readonly #changes: QueueChanges;
   readonly #kept: KeptMessages;
   readonly #declarations: Declarations;
@@ -476,6 +481,7 @@ export class Queues {
   ): Steps<void> {
     let signalled = "";
     for (const assignment of assignments) {
+      // Each delivery counts its own work, so the meter only has to say when to pause.
       if (this.#keys.stepBudget.meter(0)) yield;
       this.messages.deliver(queue, assignment);
       if (assignment.holder === signalled) continue;

@@ -3,6 +3,10 @@
  * a client, so each is verified first: a message that breaks the rules of the index of messages
  * (`store/queues/message_index.ts`) would stop every replica.
  *
+ * A message has up to three parts. Its _head_ has its queue, id and state, its _body_ has the value
+ * and the options, and its _note_ has errors, progress and result. `MessageHead` in
+ * `proto/entry.proto` explains each field of a head.
+ *
  * @module
  */
 
