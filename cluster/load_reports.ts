@@ -185,7 +185,8 @@ export class LoadReports {
       lacksCopyRoom: report.lacksCopyRoom,
       followers,
     });
-    // A node whose catalogue was behind has ignored the groups that it didn't know.
+    // A changed report may mean that the sender's catalogue has caught up. Until then, the sender
+    // has ignored the groups that it didn't know, so it needs a complete report again.
     if (isNews) this.#completeFor = null;
     if (from !== main.member) keyChecks.receive(from, report);
     onReport(report);
@@ -279,6 +280,7 @@ export class LoadReports {
           ...load,
           ...contents,
           quotaKeys,
+          // `contents` lacks this field if no index is left, and the old counts must not stay.
           indexes: contents.indexes,
           voters,
         };

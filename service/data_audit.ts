@@ -136,7 +136,8 @@ export class DataAudit {
 
   /**
    * What the line of a batch says about its whole delete; null if that delete has its line already.
-   * A request's claim to be a later batch isn't enough, or any client could avoid the log.
+   * A request's claim to be a later batch isn't enough, or any client could avoid the log. With an
+   * empty object, the batch is logged like an ordinary delete.
    */
   #sizeOfBatches(
     request: DeleteOperation,
@@ -160,6 +161,7 @@ export class DataAudit {
     const start = beginningOf(range.start);
     const keys = ended.deleted + remaining;
     const logged = this.#logged.get(id);
+    // A true later batch begins no earlier than the logged delete, and finds no more keys.
     if (logged && logged.start <= start && keys <= logged.keys) return null;
     this.#logged.set(id, { start, keys });
     if (this.#logged.size > REMEMBERED_DELETES_MAX) {

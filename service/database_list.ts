@@ -107,6 +107,8 @@ export class DatabaseList {
     const visible = catalogue.databases().filter((database) =>
       !database.isRestoring && mayKnow(database.name)
     );
+    // Every node has a replica of `default`, so the catalogue has no placement for that group. The
+    // list therefore has no shards for `default`, and shows the use of its quota with the database.
     const databases = visible.map((database) => ({
       ...database,
       replicas: database.name === DEFAULT ? undefined : database.replicas,

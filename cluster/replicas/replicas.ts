@@ -724,10 +724,12 @@ export class Replicas {
     }
     for (const placement of this.#placements) {
       const { id } = placement;
+      // A changed placement may begin a move, and a quiescent leader takes no step of a move.
       if (placement.epoch > this.#epoch) {
         this.get(id)?.group.quiescence.disturb();
       }
       const member = this.list.placed(id)?.id;
+      // True if this node still lists an earlier replica of the group, which must be removed first.
       const isReplaced = (this.list.created.get(id) ?? member) !== member;
       if (this.#slots.has(id) || member === undefined || isReplaced) continue;
       const isAwaited = !this.list.created.has(id) &&
@@ -828,7 +830,8 @@ export class Replicas {
 
   /**
    * Deletes a replica that is no longer a member of its group. Returns false if the disk is too
-   * full to commit the catalogue. The replica then stays in the list until a later attempt.
+   * full to commit the catalogue. The file is deleted even then, but the replica stays in the list
+   * until a later attempt.
    */
   *#remove(id: GroupId): DiskSteps<boolean> {
     const isStored = yield* this.list.storeCatalogue();
