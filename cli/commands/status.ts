@@ -5,6 +5,9 @@
  * Each node verifies its files in regular passes (`cluster/verification/verification.ts`), and the
  * table says when the oldest of the nodes' last passes began.
  *
+ * A status is _limited_ if the node has reported only its role and its health, as it does without a
+ * login. A node is _stalled_ if it doesn't respond although its port accepts connections.
+ *
  * @module
  */
 

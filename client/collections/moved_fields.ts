@@ -72,6 +72,7 @@ export function rebuiltField(
   },
 ): Path | undefined {
   if (vacated.length === 0) return undefined;
+  // For each name and value: how many such fields have left their path, and appear at no other.
   const lost = new Map<string | null, number>();
   const count = (id: string | null, change: number) =>
     lost.set(id, (lost.get(id) ?? 0) + change);
@@ -86,6 +87,8 @@ export function rebuiltField(
     isPlainObject(partAt(input, path.slice(0, -1))) &&
     partAt(input, path) === undefined &&
     isBuilt(partAt(input, elementOf(path)));
+  // The field is lost, `input` has no unchanged copy of the field's element, and a newly built
+  // element has that element's place or its known fields.
   return vacated.find((path) =>
     lost.get(fieldIdAt(old.stored, path))! > 0 &&
     !after.has(jsonOf(partAt(old.value, elementOf(path)))) &&

@@ -111,6 +111,7 @@ export class HistoryHold {
     this.stop();
     if (!this.#isSent) return;
     const { connections } = this.#endpoints;
+    // The call counts as a write, so that a closing client waits for the call.
     connections.beginWrite();
     // The revision 0 ends a hold.
     this.#send({ revision: 0 }, { timeoutMs: RELEASE_TIMEOUT_MS })

@@ -19,9 +19,9 @@ export interface ConnectionFailure {
     | "lookingUp" // The look-up of the name goes on, and a later call may use its result.
     | "needsTls"
     | "lacksTls"
-    | "untrusted"
-    | "outOfDate"
-    | "wrongHost"
+    | "untrusted" // The client couldn't verify the node's certificate.
+    | "outOfDate" // The node's certificate has expired, or isn't valid yet.
+    | "wrongHost" // The node's certificate is for other addresses.
     | undefined;
   /** A readable description of the failure. */
   readonly reason: string;
