@@ -3,6 +3,9 @@
  * their entries in secondary indexes, the digest, and the events for watchers. Operations and
  * expiry change keys only through this module.
  *
+ * A variable `record` here is a key's newest version in the key index, and not a JSON record. Its
+ * `version` is 0 if the key was deleted.
+ *
  * @module
  */
 
@@ -64,7 +67,7 @@ export interface KeysNeeds {
 export class Keys {
   /** Limits how many keys the current step of a log entry may delete or compare. */
   readonly stepBudget: StepBudget;
-  /** How many keys this object has put with a TTL. */
+  /** Counts the puts with a TTL, so that the store can tell whether a command has made any. */
   ttlPuts = 0;
   #events: WatchEvent[] = [];
   readonly #endedBookkeeping: KeyVersion[] = [];
@@ -142,6 +145,8 @@ export class Keys {
       ? null
       : this.#leases.checkPut(write, this.#state.timeMs);
     if (error !== null) return error;
+    // After the clocks were set back, the store may take a future deadline for expired. The node
+    // then holds the write, and proposes it again later.
     return this.#expired.wouldEndEarly(this.#leaseAfter(write))
       ? AWAITS_EXPIRY
       : null;

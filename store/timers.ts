@@ -18,6 +18,7 @@ import type { Range } from "../proto/generated/kvstore.ts";
 
 /**
  * How many expired keys `hasExpired` examines at most, so that it stays cheap during a mass expiry.
+ * A long key counts as several "slots" (`budgets/key_slots.ts`).
  */
 const EXPIRED_KEYS_SEARCHED_MAX = 256;
 
@@ -67,6 +68,8 @@ export class Timers {
   /**
    * True if one of these keys, or a key in one of these ranges, has expired by the Unix time
    * `wallMs`, but not yet by the log's time. If that would take a long search, it returns true.
+   * After true, a linearizable read first waits for a log entry with a later time
+   * (`cluster/group/read_gate.ts`), so a needless true only delays the read.
    */
   hasExpired(targets: readonly (Key | Range)[], wallMs: number): boolean {
     const period = { afterMs: this.#store.expiry.untilMs, untilMs: wallMs };

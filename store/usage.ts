@@ -107,7 +107,10 @@ export class Usage {
     return this.#store.kinds.reduce((sum, kind) => sum + kind.quotaKeys(), 0);
   }
 
-  /** The size of the results of jobs that a quota of bytes doesn't count. */
+  /**
+   * The size of the results of jobs that a quota of bytes doesn't count. Quotas ignore results up
+   * to an allowance (`queues/kept_messages.ts`).
+   */
   get exemptBytes(): number {
     return this.#store.messageIndex.heads.exemptResults.bytes;
   }

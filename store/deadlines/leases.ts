@@ -186,6 +186,7 @@ export class Leases {
     const { ttlMs, key } = request;
     const error = checkTtl(ttlMs, at.timeMs);
     if (error !== null) return error;
+    // Some negative ids are reserved, because they encode the deadlines and renewals of TTLs.
     const isReserved = request.lease !== 0n && !isLease(request.lease);
     if (isReserved || this.#index.byId.has(request.lease)) {
       return errorResult(
@@ -269,6 +270,7 @@ export class Leases {
     if (this.#store.shardBase === undefined || old.position !== undefined) {
       return;
     }
+    // A lease that has keys but no position stays unbound: see `restore` and `#positionOf`.
     if (this.countKeys(lease) > 0) return;
     this.#replace(old, { ...old, position: this.#positionOf(key) });
   }

@@ -61,7 +61,8 @@ export class SegmentWriter {
     const isFirst = this.#leaves.length + this.#builder.count === 0;
     assert(!isFirst || key >= this.#fence, "A segment begins before its fence");
     // The first fence is where the merge stood, and may be most of a key that the merge has
-    // dropped. No trace of that key may stay in a page, so the fence becomes a prefix of this key.
+    // dropped, such as a key of an erased tenant. Erased data must not stay in a page, so the fence
+    // becomes a prefix of this key.
     if (isFirst && !key.startsWith(this.#fence)) {
       this.#fence = separator(this.#fence, key);
     }

@@ -4,6 +4,9 @@
  * gets that copy's result. Otherwise, every later copy gets the refusal. Only nodes send it: see
  * `service/refusals.ts`.
  *
+ * A browser may repeat a request without telling the program. Without this command, one copy could
+ * be refused, for example for a quota, and another copy applied.
+ *
  * @module
  */
 
@@ -25,7 +28,8 @@ export const REFUSE: CommandDefinition<Refuse, "done"> = {
   apply({ code, message, isFinal }) {
     const error = errorResult(isErrorCode(code) ? code : "MALFORMED", message);
     // A session doesn't keep MEMBERSHIP_REFUSED, because the node may try other hosts under the
-    // same write id. With `isStored`, the session keeps that refusal, too.
+    // same write id. `isFinal` says that the node has given up, and `isStored` makes the session
+    // keep that refusal, too.
     return isFinal ? { ...error, isStored: true } : error;
   },
 };

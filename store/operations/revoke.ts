@@ -36,6 +36,7 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
     // An earlier revoke or the expiry may have begun to end the lease, and left keys to delete.
     if (leases.causeOfEnd(lease) === null) {
       const work = yield* expiry.endLease(lease, "revoked");
+      // The work counts for the limit of the log entry, but can't get the revoke refused.
       state.work += Math.floor(work);
     }
     return { type: "revoked", revision: mvcc.revision, deleted };
