@@ -61,6 +61,7 @@ export function changeButton(verb: Verb, place: QueueAddress, id = ""): VNode {
         yes: !id && verb !== "retry",
       }),
     async run(_, { signal }) {
+      // A declaration can retry or drop the dead messages of all tenants, but has no `cancelAll`.
       if (isDeclaration(place.queue) && verb !== "cancel") {
         const queues = (await queuesIn(place.database)).declaration(
           place.queue,

@@ -39,7 +39,10 @@ export interface TokenPart {
 /** What a token must fit. */
 export interface WatchedKeys {
   readonly layout: ShardLayout;
-  /** False while a lazy client only assumes the layout, whose base may then be too high. */
+  /**
+   * False while a client with the option `lazy` takes its option `shards` for the layout's base.
+   * That number is too high if it includes the shards from splits.
+   */
   readonly isLayoutKnown: boolean;
   /** One of the keys, if all have the same shard key or there are no shards; otherwise null. */
   readonly key: string | Uint8Array | null;

@@ -1,8 +1,12 @@
 /**
  * Keeps the starts of one listener's handlers within the queue's rate limit, whatever delays the
  * deliveries. `listener_session.ts` asks before each start, and gives the message back if it is too
- * early. `delivery_ages.ts` tolerates a steady delay. When such a delay ends, the last slow
- * deliveries and the first quick deliveries arrive together, and would all start.
+ * early.
+ *
+ * The store spaces out its deliveries, and `delivery_ages.ts` refuses a delivery that is much later
+ * than the others. But that check accepts a delay that all deliveries share, as on a slow network.
+ * When such a delay ends, the last slow deliveries and the first quick deliveries arrive together,
+ * and would all start.
  *
  * @module
  */

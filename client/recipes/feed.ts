@@ -529,6 +529,7 @@ export class Feed {
     const untilMs = this.#askedUntilMs = elapsedMs() + staleMsMax;
     this.#hasJumped = false;
     const setTime = clock.ask();
+    // The time of the cluster; null while the watch is being opened again, or catches up.
     const wallMs = await watch.confirm();
     if (wallMs !== null) {
       setTime(wallMs);
@@ -536,12 +537,14 @@ export class Feed {
       if (!this.#backlog.isEmpty) await this.#backlog.applied;
       if (this.freshUntilMs <= elapsedMs()) await copy.prepare?.();
     }
+    // The confirmation doesn't count if `#makeStale` has run since the request.
     const counts = this.#askedUntilMs === untilMs && !watch.signal.aborted;
     this.#askedUntilMs = -Infinity;
     if (wallMs !== null && counts) {
       this.freshUntilMs = untilMs;
       this.#feeds.update();
       for (const done of waiters) done();
+      // The callers that came after the request need another confirmation, without a pause.
       if (this.#waiters.size > 0) return;
     } else if (this.freshUntilMs <= elapsedMs()) {
       for (const done of this.#waiters) done();
