@@ -7,7 +7,8 @@
  * ```
  *
  * In the drawing, each field is followed by its size in bytes. Numbers are little-endian, and
- * `number` is a double. The checksum covers everything after itself.
+ * `number` is a double. The checksum covers everything after itself. `format` is the cluster
+ * version (`base/version.ts`) under which the frame was written.
  *
  * A frame is valid only in its own place: it repeats the salt of its segment (`journal_salt.ts`),
  * and its checksum starts from its offset. So a copy of a frame inside a stored value is never

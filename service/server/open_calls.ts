@@ -69,7 +69,10 @@ export class OpenCalls {
     this.#calls.add(call);
   }
 
-  /** Notes that a call is long-lived. A call that gets no slot counts with all of its memory. */
+  /**
+   * Notes that a call is long-lived. A call that gets no slot counts with all of its memory.
+   * `mayTakeSlot` is false for a client that must log in and hasn't.
+   */
   markLongLived(call: StreamOwner, mayTakeSlot: boolean): void {
     if (this.#longLived.has(call)) return;
     this.#longLived.set(call, mayTakeSlot && this.#slots.tryAcquire(1));
