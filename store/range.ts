@@ -57,6 +57,7 @@ export function endOf({ start, end }: Range): Key | null {
   const bound = isBookkeeping(start)
     ? prefixEnd(start.slice(0, BOOKKEEPING_HEAD_BYTES))
     : BOOKKEEPING;
+  // `bound` is empty if `start` names no kind: its head, the prefix and the kind, is all 0xff.
   return bound !== "" && (end === null || end > bound) ? bound : end;
 }
 
@@ -68,6 +69,7 @@ export function pathsOf(range: Range): Range {
   const { start, end } = range;
   if (!isBookkeeping(start)) return range;
   const head = start.slice(0, BOOKKEEPING_HEAD_BYTES);
+  // Only an end with the same kind as the start limits the names.
   const isOneKind = head !== BOOKKEEPING && end?.startsWith(head);
   return { start: pathOf(start), end: isOneKind ? pathOf(end!) : null };
 }

@@ -11,6 +11,7 @@ import type { MemoryShare, TreeSizes } from "./memory.ts";
 
 /** The pages on disk. Writes belong to the open transaction, like all rows (`../rows.ts`). */
 export interface PageRows {
+  /** This file's part of the memory for key indexes, which caches its pages. */
   readonly share: MemoryShare;
   /** Gets the time of all reads of the file, also of its other rows. */
   readonly timer: StepTimer;
@@ -62,6 +63,7 @@ export class PageFile {
     const data = new DataView(buffer, byteOffset, length);
     if (use === "once") return data;
     share.memory.cacheMisses++;
+    // A full cache soon drops most new pages unless they are read again, or have `isUsed`.
     share.cache(id, data, { isUsed: use === "inner" });
     return data;
   }

@@ -1,6 +1,7 @@
 /**
- * A run: a layer (`layer.ts`) on disk, as a B-tree. The merge that makes a run appends segments on
- * the right, and the merge that consumes the run frees its pages from the left.
+ * The key index is a log-structured merge tree (`tree.ts`). A _run_ is one of its older layers,
+ * stored on disk as a B-tree. `Layer` in `layer.ts` documents the reads. The merge that makes a run
+ * appends segments on the right, and the merge that consumes the run frees its pages from the left.
  *
  * ```text
  *   branch                  ┌──────┴──────┐
@@ -8,14 +9,19 @@
  *   leaves               a  c  f       k  p  t
  * ```
  *
- * The leaves have the _items_: the keys with their versions. A _segment_ is a branch of the lowest
- * level, with about 64 leaves and two Bloom filters (`bloom_filter.ts`). So an insert, and its
- * check of a unique index, rarely read a leaf. These segments are unrelated to the journal's.
+ * The leaves have the _items_: the keys with their versions. The older versions of a long history
+ * are in separate _overflow pages_. A _segment_ is a branch of the lowest level, with about 64
+ * leaves and two Bloom filters, for keys and for prefixes (`bloom_filter.ts`). So an insert, and
+ * its check of a unique index, rarely read a leaf. These segments are unrelated to the journal's.
  *
- * The key index is a log-structured merge tree (`tree.ts`), and runs are its older layers. A branch
- * has a _fence_ for each child: the key at which the child's range begins. Sizes are in _logical
- * bytes_, which are counted before any compression. A _horizon_ says which versions nobody can read
- * any more after a compaction, so that a merge may drop them.
+ * A branch has a _fence_ for each child: the key at which the child's range begins. It also has a
+ * _summary_ of the items below each child. `addedKeys` is the number of keys that they create, less
+ * the number that they delete. `effectiveItems` counts the items whose key exists before or after
+ * this run's changes, and `revision` is the revision of the newest version.
+ *
+ * Sizes are in _logical bytes_, which are counted before any compression. A _horizon_ says which
+ * versions nobody can read any more after a compaction, so that a merge may drop them: the versions
+ * replaced up to its `revision`, and the tombstones whose rows are removed, up to `deletePosition`.
  *
  * @module
  */
@@ -118,8 +124,9 @@ export class Run implements Layer {
 
   *iterate(options: IteratorOptions): Generator<Item, undefined> {
     if (!selectsAny(options, this.root)) return;
-    // With `withPresent`, an item is left out only if its key was both created and deleted within
-    // this run. Passing such items counts towards a merge, if that merge could drop them.
+    // `withPresent` selects all effective items, so an item is left out only if its key was both
+    // created and deleted within this run. Passing such items counts towards a merge, if that merge
+    // could drop them.
     const countsSkips = options.withPresent &&
       this.#mayShrinkAt(options.horizon);
     for (const { page } of this.#leaves(this.root, options)) {
@@ -147,6 +154,7 @@ export class Run implements Layer {
       horizon.deletePosition !== this.mergedAt.deletePosition;
   }
 
+  /** Searches for the last key that passes `test`. `test` itself must note the result. */
   bisect(test: KeyTest): void {
     for (let node = this.root;;) {
       const page = this.#open(node);

@@ -56,6 +56,7 @@ export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
     const given = request.batch!.sinceRevision;
     const sinceRevision = Math.min(given || Infinity, mvcc.revision);
     const isOwned = store.ownership.currentFilter;
+    // Leaves out new keys, foreign keys, and expired keys, which `../deletes/expiry.ts` deletes.
     const skips = (record: KeyVersion) =>
       record.createRevision > sinceRevision || store.expired.has(record) ||
       isOwned?.(record.key) === false;
@@ -110,6 +111,7 @@ function* deleteIfSmall(
     parsed.push(yield* reserveDelete(record, store, { isKeyFree: at === 0 }));
     if (budget.refusal !== null) return null;
   }
+  // The costs are in `budget` now, so this loop uses `stepBudget`, which only says when to pause.
   for (const [at, record] of found.entries()) {
     if (keys.stepBudget.meter(WORK.row)) yield;
     keys.deleteRecord(record, revision, { oldParsed: parsed[at] });

@@ -66,9 +66,9 @@ export interface ResultPool {
 }
 
 /**
- * The pools of declarations, by their paths. A tenant's result is here even while nobody has
- * declared its queue. So the pools follow from the heads alone, and a new declaration needn't
- * search for the results of its tenants.
+ * The pools of declarations, by their _paths_: a queue's name with the placeholder instead of its
+ * tenant. A tenant's result is here even while nobody has declared its queue. So the pools follow
+ * from the heads alone, and a new declaration needn't search for the results of its tenants.
  */
 export class SharedResultPools {
   readonly #pools = new SegmentedMap<Key, Mutable<ResultPool>>();
