@@ -45,7 +45,11 @@ export interface StoredSection extends Section {
 /** A frame "mark" is no part of a backup: it separates backups in a file (`changes_file.ts`). */
 export type DataType = Exclude<FrameType, keyof Descriptions | "mark">;
 
-/** What the frames before the frame `section` add to a full section. */
+/**
+ * What the frames before the frame `section` add to a full section. A replica first copies the
+ * messages of its queues and the renewals of TTLs, while writes go on. Only then does it take the
+ * state that the frame `section` describes (`section.ts`).
+ */
 type Preamble = Pick<StoredSection, "messageScan" | "extents">;
 
 export interface BackupContents {
@@ -91,6 +95,8 @@ export async function scanNext(
     missing: [],
     warnings: [],
   };
+  // Each frame begins with a _prefix_: its type, length and checksums. The trailer has a checksum
+  // of all earlier prefixes.
   let checksum = prefixCrc(prefix);
   let preamble: Preamble | null = null;
   // A section that never gets its frame `sectionEnd` has failed, and is left out without an error.
@@ -110,7 +116,7 @@ export async function scanNext(
     else if (type === "messagesBegin") {
       preamble = { messageScan: parse(body, reader), extents: {} };
       open = null;
-    } else if (isScanned(type) && preamble !== null) {
+    } else if (isPreambleData(type) && preamble !== null) {
       extend(preamble, { type, start: offset, end: reader.offset });
     } else if (type === "section") {
       const section = parse<Section>(body, reader);
@@ -120,7 +126,7 @@ export async function scanNext(
       if (section.sinceIndex === null) Object.assign(open, preamble);
       preamble = null;
     } else if (
-      open === null || type === "header" || isScanned(type) ||
+      open === null || type === "header" || isPreambleData(type) ||
       type === "mark"
     ) {
       throw reader.damaged(`the frame at byte ${offset} is out of order`);
@@ -142,7 +148,7 @@ export async function scanNext(
 }
 
 /** True for the data that a full section has before its frame `section`. */
-function isScanned(type: FrameType): type is "messages" | "renewals" {
+function isPreambleData(type: FrameType): type is "messages" | "renewals" {
   return type === "messages" || type === "renewals";
 }
 

@@ -4,10 +4,11 @@
  * look-up of a host name in DNS may take longer. So a connection to a name outlives its question,
  * and later questions use it instead of beginning another look-up.
  *
- * A look-up can't be cancelled, so every connection to a name gets `lookupMsMax` on top of its
- * timeout. Resolving names separately would need wider permissions. grpc-js doesn't tell when the
- * look-up has ended. So after a partition that drops packets, nodes that are listed by name
- * reconnect only with TCP's next attempt, which can take some seconds.
+ * A look-up can't be cancelled, so the streams between nodes (`outbound.ts`) wait for it, too: they
+ * get `LIMITS.lookupMsMax` on top of the timeout of their handshake. Resolving names separately
+ * would need wider permissions. grpc-js doesn't tell when the look-up has ended, so the longer
+ * timeout also applies to connecting. After a partition that drops packets, nodes that are listed
+ * by name therefore reconnect only with TCP's next attempt, which can take some seconds.
  *
  * @module
  */

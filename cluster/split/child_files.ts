@@ -6,17 +6,20 @@
  * moment finds either that file, or a parent from which the node can make the file again.
  *
  * A founder whose parent can't supply the file, for example because a snapshot has taken the parent
- * past the split entry, starts an empty child instead. The child's leader sends it a snapshot. So
- * does a founder that has no space for the file when a majority has the child already.
+ * past the split entry, starts an empty child instead, which gets a snapshot from the child's
+ * leader. A founder also starts empty if its copy has failed, as on a full disk, and a majority has
+ * the child already.
  *
  * A _standby_ is a copy of the parent's file that follows the parent's log (`standby.ts`). At the
  * split entry, the node _adopts_ the standby: it becomes the child's file. A `Handover` is the
- * parent's record of the child that its replicas must create.
+ * parent's record of the child that its replicas must create. `splits.ts` drives this module, and
+ * lists the steps of a split.
  *
  * A replica is _placed_ if the catalogue has it on this node, even while it is moving away. A child
- * is placed from the beginning of its split. A replica is _created_, or _listed_, once the node has
- * durably added it to the list of replicas. A standby is _lost_ if it can't follow its parent any
- * more, as when a snapshot has replaced the parent's store.
+ * is placed from the beginning of its split, but gets its _placement_, its own record in the
+ * catalogue, only with the step COMMIT, after the split entry. A replica is _created_, or _listed_,
+ * once the node has durably added it to the list of replicas. A standby is _lost_ if it can't
+ * follow its parent any more, as when a snapshot has replaced the parent's store.
  *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
@@ -88,7 +91,10 @@ export class ChildFiles {
   readonly #attempts = new Map<GroupId, Attempt>();
   /** The parents that have stopped at a split entry. */
   readonly #stopped = new Map<HostedReplica, Handover>();
-  /** The loaders of the files that were made, until their replicas are opened. */
+  /**
+   * The loaders of the files that this process has made, until their replicas are opened. A loader
+   * has read the parts of a store that stay in memory, so the new replica needn't read them again.
+   */
   readonly #loaders = new Map<GroupId, StoreLoader>();
   /** The children whose files are being adopted and listed, or wait for their turn to be. */
   readonly #completing = new Set<GroupId>();
@@ -218,7 +224,7 @@ export class ChildFiles {
   #mayPass({ group, founders }: Handover): boolean {
     const { main, replicas: { list } } = this.#options;
     // A catalogue from before the split can't tell whether this node is a founder. The epoch counts
-    // the changes of the catalogue.
+    // the changes of the catalogue, and a founder's id has the epoch in which the split began.
     if (main.catalogue.epoch < epochOf(founders[0]!)) return false;
     if (this.#forgone.has(group)) return true;
     return list.created.has(group) || !this.#ownFounder(group, founders);
@@ -279,8 +285,10 @@ export class ChildFiles {
   }
 
   /**
-   * A file that this process hasn't made may be an empty child whose creation a crash has
-   * interrupted. Such a child has a placement, so the node lists it when it opens the file.
+   * True if the child's file exists, and is certainly an adopted standby: this process has made it,
+   * or the child has no placement yet, without which a node creates no empty child. Any other file
+   * may be an empty child whose creation a crash has interrupted. `../replicas/replicas.ts` lists
+   * that child when it opens the file.
    */
   #mayList(child: GroupId): boolean {
     const { main, files } = this.#options;
