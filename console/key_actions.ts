@@ -60,6 +60,7 @@ function newKeyOf(name: string, { isDenoKv }: { isDenoKv: boolean }): Bytes {
       "This name belongs to Deno KV, whose values the console can't create. Write the key with a program that uses Deno KV.",
     );
   }
+  // `keyOf` encodes a name in the form that the pages show, and returns any other name unchanged.
   const parsed = keyOf(name)!;
   if (parsed !== key) return parsed;
   throw new Error(

@@ -121,6 +121,7 @@ async function askMembers(
       }
     }),
   );
+  // A status that is limited to role and health lists no members. This node then gets its own row.
   return rows.some(({ status }) => status)
     ? rows
     : [{ address: "", status: own }, ...rows];
@@ -313,6 +314,7 @@ function replicaMap(
   const replicas = membersOf(rows).flatMap((member) =>
     member.isVoter ? member.nodeId : []
   );
+  // The group of `default`, for which the list of databases has no shards.
   const main = {
     nodes: replicas,
     unavailable: down,

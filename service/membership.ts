@@ -56,8 +56,9 @@ export interface MemberInfo {
 }
 
 /**
- * A node is added by its id or, if that is unknown, by its address. With `hold`, it stays a learner
- * until it is promoted, which waits until it has caught up.
+ * A node is added by its id. etcd's `MemberAdd` names only an address, so if the id is unknown, the
+ * address serves as the `nodeId` until the node joins. With `hold`, the node stays a learner until
+ * it is promoted, which waits until it has caught up.
  */
 export type MemberChange =
   | { readonly type: "add"; readonly address: string; readonly hold: boolean }

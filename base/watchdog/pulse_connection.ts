@@ -61,6 +61,7 @@ export class PulseConnection {
     body.set(request, PREFIX_BYTES);
     http.sendData(stream, body);
     http.end(stream);
+    // No timer calls `tick` here. Without it, the count of control frames would never start anew.
     http.tick();
     this.#flush();
   }
@@ -99,8 +100,9 @@ export class PulseConnection {
 
 /**
  * With TLS, this node proves who it is, but can't tell who answers: Deno's sockets don't show the
- * node id in a certificate. So such a pulse has no secret, and an answer counts only while the main
- * thread has verified connections to that node. A false answer could only delay an election.
+ * node id in a certificate. So such a pulse leaves out this node's secret incarnation, which proves
+ * the sender without TLS. And an answer counts only while the main thread has verified connections
+ * to that node. A false answer could only delay an election.
  */
 async function connectTo({ address, tls }: PulseTarget): Promise<Deno.Conn> {
   const { host: hostname, port } = splitHostPort(address);

@@ -42,8 +42,9 @@ export class Exporter {
   readonly #client: Client;
   readonly #options: ExporterOptions;
   /**
-   * The Unix time at which each lease expires, by shard key and id. All keys of a lease get this
-   * one time, so that they still expire together after an import.
+   * The Unix time at which each lease expires, by id and shard key, because each shard has its own
+   * leases. All keys of a lease get this one time, so that they still expire together after an
+   * import.
    */
   readonly #expiries = new Map<string, Promise<number | undefined>>();
   /** How many keys were left out because they look like the keys of etcd's locks. */

@@ -122,7 +122,8 @@ export class ShardShare implements Share {
     this.#idleTicks = 0;
     if (messages.length > 0) this.hasNewJob = true;
     else if (this.wanted > 0 && !exhausted) {
-      // Another listener was quicker. If all idle listeners stayed, they would all chase each job.
+      // Another listener has taken the backlog, so this share gives up its free credits. If all
+      // idle listeners kept their credits in this shard, they would all compete for each job.
       this.credits = Math.min(this.credits, this.used);
     }
     // The size of the backlog is unknown, so the credits double with each round trip. `exhausted`
