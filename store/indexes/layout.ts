@@ -6,7 +6,7 @@
  *   definition   prefix, name, options, fields  StoredIndex (`proto/entry.proto`)
  *   entry        id, position                   none
  *   entry        id, tenant, "/", position      none
- *   entry        id, "/", tenant, "/", …        see `flaws.ts`
+ *   entry        id, "/", tenant, "/", …        a flaw: see `flaws.ts`
  *   discarded    id                             none
  *   doubt        id, [tenant, "/",] …           see `doubts.ts`
  *   mark         id, [tenant, "/"]              see `index_check.ts`
@@ -21,6 +21,12 @@
  *
  * The entries with a tenant belong to a declaration (`proto/formats/tenant.ts`). All tenants share
  * its definition and its id, and each tenant has its own range of entries.
+ *
+ * A _flaw_ notes old records of a tenant that a declaration would have refused, such as duplicates
+ * in a unique index. The index then counts as failed for that tenant alone.
+ *
+ * A _mark_ stores the revision at which a client has found that the upgrades leave the entries of
+ * older records as they are, so that other clients needn't check these doubts again.
  *
  * @module
  */

@@ -30,8 +30,9 @@ export const TRIM_SHARD: CommandDefinition<TrimShard, "done"> = {
   footprint: () => ({ type: "administer", action: "split a shard" }),
 
   *apply({ shardsMin }, { store: { trimming, restore } }) {
-    // Each split raises the shard's `shardsMin`, so `advance` can ignore a step that was proposed
-    // before the latest split. The end of a restore begins the trimming anew.
+    // `shardsMin` is how many shards a client must know to use this shard. Each split of the shard
+    // raises that number, so `advance` can ignore a step that was proposed before the latest split.
+    // The end of a restore begins the trimming anew.
     if (!restore.isLoading) yield* trimming.advance(shardsMin);
     return { type: "done" };
   },

@@ -196,6 +196,7 @@ export class Users {
         "Authentication is enabled, and the token is not valid: log in again";
       return errorResult("AUTH_TOKEN_INVALID", text);
     }
+    // The credential 0 means that the caller has shown a client certificate instead of a token.
     const { name, credential } = caller;
     const user = this.#users.get(name);
     if (credential === 0 && user === undefined) {
@@ -257,6 +258,7 @@ export class Users {
   databaseDeleted(database: string): void {
     for (const name of this.userNames()) {
       const { databaseAccess } = this.#users.get(name)!;
+      // Without `isInCatalogue`, the token opens data inside `default`, whatever name it has.
       if (!databaseAccess?.isInCatalogue) continue;
       if (databaseAccess.database === database) this.#deleteUser(name);
     }
@@ -470,6 +472,7 @@ export class Users {
     const { user: name } = change;
     switch (change.type) {
       case "setPassword":
+        // As in etcd, the change succeeds for a user who can't get a password, but sets none.
         return this.#putUser(
           name,
           this.mayGetPassword(name)
