@@ -88,6 +88,7 @@ async function batchBefore(
   { keys, min, write: { revision, timeMs } }: Query,
 ): Promise<WriteTime | null> {
   const { oldestMs } = await history.bounds(keys);
+  // A diff since a time starts from the millisecond before that time, which the history must have.
   if (timeMs === null || oldestMs === 0 || timeMs <= oldestMs + 1) return null;
   const since = new Date(Math.max(timeMs - PAUSE_MS_MAX, oldestMs + 1));
   const until = revision ? revision - 1 : new Date(timeMs - 1);
@@ -115,6 +116,8 @@ async function sizeOfDelete(
   history: History,
   { keys, min, write: { revision, timeMs } }: Query,
 ): Promise<Size> {
+  // A diff between two revisions leaves out the first revision. A diff between two times includes
+  // both milliseconds, so equal times select the writes of that millisecond.
   const since = revision ? revision - 1 : new Date(timeMs!);
   const until = revision || since;
   const size = { keys: 0, bytes: 0 };

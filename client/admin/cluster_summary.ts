@@ -114,6 +114,7 @@ export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
   const [{ weakestShard, spareReplicas } = view] = informed.filter((status) =>
     status.weakestShard !== ""
   ).sort((a, b) => a.spareReplicas - b.spareReplicas);
+  // A lost majority goes before any warning. The texts below also name the nodes that cause it.
   if (warning !== undefined && spareReplicas >= 0) return warning;
   const members = membersOf(rows);
   const problems = problemText(members);
@@ -192,6 +193,8 @@ function survivalOf(
   if (complete <= majority) {
     const only = `only ${counted(voters.length, "node")} can vote`;
     const text = `cannot lose another node: ${problems || only}`;
+    // One or two healthy nodes can never survive a loss. Without `mayStopNode`, `dkv status --wait`
+    // would wait in vain.
     const isFinal = isReplicated && problems === "" && members.length < 3;
     return { acceptsWrites, text, ...isFinal && { mayStopNode: true } };
   }

@@ -87,6 +87,8 @@ export class Rerouting<Shard extends Routed> {
   /** Takes over an operation that has had no effect in `shard`, and whose caller still waits. */
   hold(shard: Shard, pending: PendingOperation): void {
     this.#suspend(shard).push(pending);
+    // Outside of a pipeline, the operation must still count for the client's memory, and as an
+    // unsettled write.
     this.#connections.waitingBytes += pending.memoryBytes;
     if (pending.isWrite) this.#connections.beginWrite();
     this.start(shard);
@@ -165,6 +167,8 @@ export class Rerouting<Shard extends Routed> {
       const left = held.filter((pending) => {
         const reason = reasonOf(pending);
         if (reason === undefined) return true;
+        // An abort's reason is passed on as it is. Of a `DkvError`, `rejected` makes a copy whose
+        // stack shows the waiting caller.
         if (pending.signal?.aborted) pending.reject(pending.signal.reason);
         else pending.resolve(rejected(reason));
         this.#release(pending);

@@ -1,8 +1,11 @@
 /**
- * Lets the live views of a client (`live_view.ts`) share their reads. A _snapshot_ here is a
- * revision that views are reading, with the answers that they have got at that revision. A view
- * that must run again joins the snapshot of another view, if that snapshot has all changes that the
- * view has heard of. Equal reads in one snapshot are sent once. `view_reader.ts` makes these reads.
+ * Lets the live views of a client share their reads. A _live view_ (`live_view.ts`) calls a
+ * program's function again when a change has outdated one of its reads. Each such call is a _run_.
+ *
+ * A _snapshot_ here is a revision that views are reading, with the answers that they have got at
+ * that revision. A view that must run again joins the snapshot of another view, if that snapshot
+ * has all changes that the view has heard of. Equal reads in one snapshot are sent once.
+ * `view_reader.ts` makes these reads.
  *
  * Errors are never shared, because each run has its own timeout and signal.
  *

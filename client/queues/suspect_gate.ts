@@ -19,7 +19,10 @@ const DRAIN_MS = 2000;
 /** All times are by `performance.now()`. */
 export class SuspectGate {
   readonly #retry: () => void;
-  /** When a suspect stops waiting for other handlers; null if no suspect is next. */
+  /**
+   * When a suspect stops waiting for other handlers. Only the start of an ordinary message resets
+   * this time to null, so suspects in a row share one wait.
+   */
   #drainEndMs: number | null = null;
   /** The suspect that has started last, and until when it may keep other messages out. */
   #isolated: { readonly held: HeldJob; readonly endMs: number } | null = null;
