@@ -270,7 +270,10 @@ export class Balancing {
     this.#downtimes.note(down, witnessedMs);
   }
 
-  /** The machine and the zone of every member of `default`, including the members that are down. */
+  /**
+   * The machine and the zone of every member of `default`, including the members that are down. It
+   * leaves out the _invited_ members: nodes that an operator has added, but that haven't joined.
+   */
   get #locations(): NodeLocation[] {
     const { addresses, ownAddress } = this.#options;
     const members = futureMembersOf(this.#main.appliedConfiguration);
@@ -462,7 +465,8 @@ function hostsAfter(
     return [target, ...before.filter((host) => host !== target)];
   }
   // The balancer lists a new host last. But if the new host replaces the leader, the balancer
-  // expects it to lead, so it goes first.
+  // expects it to lead, so it goes first. The same holds with the reason "leader", which moves a
+  // replica to the place where an operator wants the leader.
   const { hosts, reason } = decision;
   const replacesLeader = reason === "leader" ||
     (reason === "balance" && hosts[0] !== before[0]);

@@ -210,6 +210,8 @@ export class LeaderDuties {
   get #hasStaleSessions(): boolean {
     const { logClock } = this.#options;
     const { timeMs, sessions, usage } = this.#options.store();
+    // The delay counts from the last entry. If that entry had to leave expired sessions, the delay
+    // counts from their expiry, which was `expiryLagMs` earlier.
     const dueMs = timeMs - sessions.expiryLagMs + LIMITS.purgeDelayMs;
     return logClock.timeMs >= dueMs && usage.metrics.sessions > 0 &&
       logClock.isEntryDue(dueMs);

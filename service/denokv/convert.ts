@@ -166,6 +166,7 @@ function toMutation(mutation: kv.Mutation, limits: DenoKvLimits): Mutation {
     case "set":
     case "setSuffixed": {
       const value = toValue(mutation, limits);
+      // In KV Connect, both 0 and -1 mean that the entry never expires. The log has only 0.
       if (expireAtMs < -1) refuse(`Invalid expiry time ${expireAtMs}`);
       return { type, key, value, expireAtMs: Math.max(0, expireAtMs) };
     }

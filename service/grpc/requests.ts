@@ -108,6 +108,8 @@ export function checkWriteId(writeId: WriteId, session: string): WriteId {
       `Invalid write_id: since ${since} must be from 0 to 2^52 - 1`,
     );
   }
+  // `after` is the sequence number of a write that must take effect first. It is left out unless it
+  // names an earlier write. `proto/kvstore.proto` explains the other fields.
   const isEarlier = after > 0 && after < sequence;
   return {
     client: session,
@@ -165,6 +167,7 @@ function toMutation(mutation: api.AtomicMutation, nowMs: number): Mutation {
   switch (type) {
     case "set":
     case "setSuffixed": {
+      // The time 0 means never, so even a negative TTL must give at least 1.
       const expireAtMs = ttlMs === undefined
         ? 0
         : Math.max(1, Math.min(nowMs + ttlMs, Number.MAX_SAFE_INTEGER));
