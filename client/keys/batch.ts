@@ -71,7 +71,8 @@ export async function getMany(
 
 /**
  * Reads keys at one current revision: with one transaction if their entries fit into its response,
- * and otherwise one by one, at the revision that `Requests.snapshot` has found.
+ * and otherwise one by one. `Requests.snapshot` finds the revision for these single reads: it reads
+ * no values, and returns a revision that includes this client's earlier writes of the given keys.
  */
 async function getTogether(
   requests: Requests,

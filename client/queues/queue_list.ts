@@ -1,5 +1,6 @@
 /**
- * Lists the queues of a database, in all its shards.
+ * Lists the queues of a database, in all its shards. Requests name a queue by its _path_: any
+ * prefix, followed by `queue:NAME/` (`proto/formats/queue_path.ts`).
  *
  * @module
  */
@@ -54,6 +55,8 @@ export async function queueStatuses(
   requests: Requests,
   options: ListQueuesOptions,
 ): Promise<QueueStatus[]> {
+  // Leaves out declarations, and the queues that a client with this prefix can't name: the path
+  // `queue:mail/` begins with the prefix `queue:m`, but the rest of it is no path.
   return (await statusesOf(requests, options)).filter(({ queue }) =>
     queuePartsOf(toLatin1(requests.prefix.strip(queue))) !== null &&
     !isDeclaration(toLatin1(queue))
