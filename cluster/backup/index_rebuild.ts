@@ -146,7 +146,10 @@ class Rebuild {
   /** See {@linkcode RebuildOutcome.lacksEntries}. Call it after {@linkcode run}. */
   get lacksEntries(): boolean {
     const { restore, shard } = this.#state;
+    // A loading restore has no entries until it begins to derive them, which sets `entryCursor`.
     if (restore?.isLoading) return restore.entryCursor !== undefined;
+    // A "discarded" key marks a dropped or failed index whose entries are still to be deleted. And
+    // until its trimming ends, a shard with indexes may still have the entries of foreign records.
     const isTrimming = (shard?.trimCursor ?? null) !== null;
     return this.#index.count(ALL_DISCARDED) > 0 ||
       (isTrimming && this.#index.count(definitionsRange("")) > 0);

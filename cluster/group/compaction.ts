@@ -68,6 +68,7 @@ export function startOfHistory(
   const isKept = ({ revision, wallTimeMs }: Point) =>
     revision >= state.compactRevision && wallTimeMs > 0;
   const first = timeline(isKept).after ?? state;
+  // Adds the jumps of the clocks since that entry, so that the time fits the present clocks.
   const oldestMs = first.wallTimeMs && steadyMs(first) + state.shiftMs;
   return { first, oldestMs };
 }
@@ -338,11 +339,13 @@ export class RowRemoval {
     const pinned = this.#livePins()
       .filter(({ revision }) => revision !== ALL_ROWS || !isUrgent)
       .reduce((min, { revision }) => Math.min(min, revision), compactRevision);
+    // A removal can't lower the revision that it has begun with, so an older pin pauses it.
     if (pinned < physicalRevision) return false;
     this.#removedMs = this.timeMs;
     if (store.compactor.removeCompacted(STEP_ROWS, pinned)) {
       return this.isDue(store);
     }
+    // The removal has ended. If a pin has kept some compacted rows, a waiting client needs another.
     this.#isForced &&= pinned < compactRevision;
     return false;
   }

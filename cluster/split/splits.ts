@@ -224,6 +224,7 @@ export class Splits {
     const { split: { group, founders }, ready, isDecided } = splitting;
     const { member: host } = this.#options.main;
     const isFounder = founders.some((founder) => founder.host === host);
+    // A replica is "filled" once it has applied the log up to the entry that made it a member.
     if (!isFounder || !parent.group.isFilled) return;
     // After the decision, the split must happen, so this node tries until it has the copy.
     if (isDecided) return this.children.prepare(parent, group);
@@ -259,6 +260,7 @@ export class Splits {
         `It needs ${neededBytes} free bytes on its disk, and has ${freeBytes}`,
       );
     }
+    // Each message of a queue has a "head", which stays in memory. The copy needs its own heads.
     const roomBytes = Math.max(0, memory.headBytesMax - memory.headBytes);
     const text = roomBytes < headBytes
       ? `It needs ${headBytes} bytes of memory for a copy of the messages, and has ${roomBytes}`
@@ -268,7 +270,8 @@ export class Splits {
 
   /**
    * On the parent's leader: proposes the split entry. A new leader first waits for its own standby,
-   * because the parent's clients would otherwise wait for the whole copy.
+   * because the parent's clients would otherwise wait for the whole copy. It doesn't wait for a
+   * standby that has failed: the split is decided, and can't be aborted any more.
    */
   #split(parent: HostedReplica, split: Splitting["split"]): void {
     const standby = this.children.standbyOf(split.group);
