@@ -172,7 +172,10 @@ export class Leader {
     }
   }
 
-  /** Sends what became due in this Ready cycle. */
+  /**
+   * Sends what became due in this Ready cycle. `announceCommit` is the highest commit index that is
+   * worth an empty append. A follower learns a higher commit index with a later message.
+   */
   flush(
     { announceCommit, isThrifty = false }: Input & { type: "flush" },
   ): void {
@@ -344,7 +347,10 @@ export class Leader {
     this.#answerReads();
   }
 
-  /** Call when the messages to or from a member are late. An inactive member stays inactive. */
+  /**
+   * Call when a member is running, but the messages to or from it are late. The member then gets
+   * more time before it counts as inactive. An inactive member stays inactive.
+   */
   delayed(member: MemberId): void {
     if (!this.#isActive(member)) return;
     this.#followers.get(member)?.excuse(this.#options.electionTicksMin);

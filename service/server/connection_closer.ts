@@ -143,6 +143,7 @@ export class ConnectionCloser {
     const lingerMs = hasHadRequest ? LINGER_MS : FIRST_REQUEST_MS;
     if (idleMs < lingerMs && !this.#options.client.isPeer) return;
     if (this.#acceptsIdleGoAway && http instanceof Http2Connection) {
+      // A second GOAWAY names the last accepted stream, so the client can repeat any later call.
       http.sayLastStream();
     }
     this.finish();
