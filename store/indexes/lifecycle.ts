@@ -200,6 +200,8 @@ export class IndexLifecycle implements IndexWork {
       : budget.refusal ?? this.#checkLimits(wanted);
     if (error !== null) return error;
     const revision = this.#store.mvcc.revision + 1;
+    // A new index lists as doubts only the records with gaps. It lists older versions later, for a
+    // client that has upgrades (`doubt_tracking.ts`).
     const doubts = tracksDoubts ? { upgrades: 0, sinceRevision: 0 } : undefined;
     for (const index of wanted) {
       if (budget.meter(this.#definitions.size * WORK.visit)) yield;
@@ -265,7 +267,9 @@ export class IndexLifecycle implements IndexWork {
   }
 
   /**
-   * The keys of foreign tenants in declarations, and the first key of each range that is skipped.
+   * Yields the entries of foreign tenants in declarations, as versions to delete. For each range
+   * that stays, it yields the first key as a string. `#deleteSome` counts these strings, so that a
+   * step ends even if it finds nothing to delete.
    */
   *#foreignEntries(isOwned: KeyFilter, from: Key): Generator<KeyVersion | Key> {
     const { mvcc } = this.#store;

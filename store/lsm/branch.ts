@@ -1,7 +1,14 @@
 /**
- * Writes and reads a _branch_: an inner node of the B-tree of a run (`run.ts`). It is a sorted page
- * (`sorted_page.ts`) with one key for each child, the child's _fence_. A child has the keys from
- * its fence to the next fence.
+ * Writes and reads a _branch_: an inner node of a _run_ (`run.ts`), which is one of the B-trees on
+ * disk that make up the key index. A branch is a sorted page (`sorted_page.ts`) with one key for
+ * each child, the child's _fence_. A child has the keys from its fence to the next fence.
+ *
+ * The leaves have _items_: keys with their versions. With each child, a branch stores a summary of
+ * the items below that child (`layer.ts`), so that counts and iterators needn't read these items:
+ *
+ * - `revision`: the revision of their newest version.
+ * - `addedKeys`: how many keys they create, less how many keys of older runs they delete.
+ * - `effectiveItems`: how many of their keys exist before or after the changes of this run.
  *
  * @module
  */
@@ -15,7 +22,10 @@ import { PageBuilder } from "./sorted_page.ts";
 
 /** The height of a _segment_: a branch whose children are leaves, which have the height 0. */
 export const SEGMENT_HEIGHT = 1;
-/** The ids of a segment's two Bloom filters are this far above the id of the segment. */
+/**
+ * Each segment has two Bloom filters, of its keys and of their prefixes, in pages of their own. The
+ * numbers of these pages are this far above the number of the segment's page.
+ */
 export const FILTER_OFFSETS = { keys: 1, prefixes: 2 } as const;
 
 /** A reference to a leaf or a branch, with the summary of all items below it. */

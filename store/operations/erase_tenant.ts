@@ -1,7 +1,11 @@
 /**
- * `eraseTenant` deletes a bounded part of everything that a tenant has. It has no cursor: each step
- * begins again with the first kind of state (`store/state_kind.ts`). So the last step also finds
- * what was added meanwhile, such as the settings of a queue, and leaves the tenant empty.
+ * `eraseTenant` deletes a bounded part of everything that a tenant has. A _step_ here is one such
+ * command, and the client repeats the command while its result has `more`.
+ *
+ * An erase goes through the kinds of state in three phases: jobs, data and indexes
+ * (`store/state_kind.ts`). It has no cursor: each step begins again with the first kind. So the
+ * last step also finds what was added meanwhile, such as the settings of a queue, and leaves the
+ * tenant empty.
  *
  * The first step also closes the tenant's name, so that the tenant takes no new keys or jobs
  * (`store/deletes/closed_tenants.ts`). `reopenTenant` opens the name again.

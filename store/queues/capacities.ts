@@ -53,7 +53,10 @@ export class Capacities {
     this.#parts = parts;
   }
 
-  /** Returns false, and changes nothing, if the listener already has a newer capacity. */
+  /**
+   * Returns false, and changes nothing, if the store already has a newer capacity of the listener.
+   * A capacity's `version` grows with each change.
+   */
   set(
     declaration: QueueIndex,
     { holder, capacity }: { holder: string; capacity: Capacity },
@@ -104,6 +107,10 @@ export class Capacities {
     state.capacities = capacities;
   }
 
+  /**
+   * True if a message waits that the listener could take if it had a free credit. The search
+   * follows the declaration's "line": the queues of the tenants that wait for its listeners.
+   */
   #hasMessageFor(
     { queue: path, listeners }: QueueIndex,
     listener: ListenerLoad,

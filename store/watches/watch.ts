@@ -411,6 +411,7 @@ export class Watchers {
   /** Frees the changes that are being held back, and notes only which keys and rows they span. */
   #discardHeld(): void {
     const { key, modRevision: revision } = this.#held[0]!;
+    // The store's `state` leaves out the unfinished command, so this is the command's first row.
     const position = this.#store.state.position + 1;
     const unkept = this.#unkept ??= {
       first: key,
