@@ -102,8 +102,9 @@ export async function* listMatches(
 }
 
 /**
- * The records to scan. If the user has given only the name of an index, this looks up its fields,
- * because a test may concern the same array as one of these fields.
+ * The records to scan. If the user has given only the name of an index, this looks up its fields.
+ * The scan needs them to refuse a misleading total or test (`client/indexes/selected_paths.ts`): a
+ * query for one `lines.sku` selects whole orders, so `--of lines.cents` would add all their lines.
  */
 async function recordsOf(
   client: Client,

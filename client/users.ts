@@ -227,6 +227,7 @@ export class Users {
     options: DatabaseOption = {},
   ): Promise<void> {
     checkTexts({ role });
+    // The message needs an access, but a revoke compares only the keys and the database.
     const permission = { access: "read", ...scopeOf(keys, options) } as const;
     await this.#change({ type: "revokePermission", role, permission });
   }

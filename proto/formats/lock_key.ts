@@ -7,8 +7,9 @@
  *   etcd's API   data with the key           NAME / LEASE
  * ```
  *
- * `LEASE` is hexadecimal. The zero byte keeps the candidates for `a/b` out of the range of the lock
- * `a`.
+ * The _path_ is the part of a bookkeeping key after its reserved prefix and its kind. `LEASE` is
+ * the id of the lease in hexadecimal, and `HOLDER` tells people the candidate's machine and
+ * process. The zero byte keeps the candidates for `a/b` out of the range of the lock `a`.
  *
  * @module
  */
