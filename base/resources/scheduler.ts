@@ -179,7 +179,10 @@ export class Scheduler {
     });
   }
 
-  /** Lets a priority work for `ms` that don't count for its share. */
+  /**
+   * Lets a priority work for `ms` that don't count for its share. For example, a node with few
+   * requests refunds time to `keyCheck`, so that the check ends sooner.
+   */
   refund(priority: Priority, ms: number): void {
     const queue = this.#queues[priority];
     queue.refundedMs = Math.min(queue.refundedMs + ms, REFUND_MS_MAX);
@@ -249,9 +252,10 @@ class RunQueue {
    */
   runNow(step: Step): boolean {
     if (this.#cancelSlice === null && this.#policy.pauseMs(1) === 0) {
-      // The time since the last step counts as a pause, and is taken off the time spent. Otherwise,
-      // many short jobs with gaps between them would add up to a full slice, and stall a busy node
-      // for no reason.
+      // Only a priority without a share has no pause after 1 ms. For such a priority, the time
+      // since the last step counts as a pause, and is taken off the time spent. Otherwise, many
+      // short jobs with gaps between them would add up to a full slice, and stall a busy node for
+      // no reason.
       const idleMs = Math.max(0, this.#clock.nowMs() - this.#idleSinceMs);
       this.#spentMs = Math.max(0, this.#spentMs - idleMs);
     }

@@ -223,15 +223,20 @@ export class Housekeeping {
     return versions - began.versions < QUIET_PERIOD.versions;
   }
 
-  /** Shortens the two logs from which incremental backups continue. */
+  /**
+   * Shortens the two logs from which incremental backups continue: the timeline, and the message
+   * log, which has the changes of the messages of queues.
+   */
   #pruneBackupLogs(): void {
     const { disk, logClock, outputs, settings, store } = this.#options;
     const timeMs = logClock.timeMs - settings.historyMs;
     const isDiskFull = outputs.diskRoom().is("full");
     // A full backup needs all changes of messages and TTLs since it began, however many they are.
     if (this.rowRemoval.areAllRowsPinned && !isDiskFull) return;
+    // `physicalRevision` is the compact revision up to which rows are gone, or are being removed.
     const { physicalRevision: revision, compactRevision } = store().state;
-    // A hold keeps revisions beyond `historyMs`, and their times must stay with them.
+    // A hold keeps revisions beyond `historyMs`, and their times must stay with them. The revision
+    // of an empty store is left out, or a store without writes would keep its whole timeline.
     const keptAfterRevision = Math.max(compactRevision, EMPTY_STATE.revision);
     disk.rows.pruneTimeline({ revision, timeMs, keptAfterRevision }, {
       isDiskFull,

@@ -85,7 +85,8 @@ class Defragmentation {
       // Makes the following merges drop all removed versions from the key index, however few.
       this.#replica.merges.purge();
       yield* this.#repeat(() => this.#merge());
-      // The first checkpoint after a reader has left only empties the write-ahead log.
+      // A reader that has left may count as an obstacle until a checkpoint runs. Without this extra
+      // round, the first `#shrink` would then move no page, and so end the work at once.
       yield* this.#returnSpace();
       yield* this.#repeat(() => this.#shrink());
     } finally {
