@@ -238,6 +238,7 @@ class Attempt {
     this.#isOfLibrary = isOfLibrary;
   }
 
+  /** Call for each `deleteMany`. Better Auth deletes even a single user with that method. */
   async noteDelete(target: MatchingRows): Promise<void> {
     if (await this.#isOfLibrary()) this.#deletes.push(target);
   }
@@ -251,7 +252,8 @@ class Attempt {
 
   /**
    * The attempt's only delete of users, if batches may take over its cascade. Better Auth runs the
-   * hooks of each delete for the first `rows` rows.
+   * program's hooks of each delete for the first `rows` rows. `hooked` makes the batches leave
+   * these rows to the transaction, so that their hooks still run.
    */
   deletionFrom(users: Table, rows: number): Deletion | undefined {
     const [only, second] = this.#deletes.filter(({ table }) => table === users);

@@ -69,8 +69,8 @@ function fieldIdOf(path: Path): string {
 
 /**
  * The paths of the dates, Unix milliseconds and ISO texts in a value that lie between `sinceMs` and
- * now. If the program and the schema have both read the clock for such a field, the schema only
- * seems to have left the field alone.
+ * now. An unchanged value doesn't prove that such a field is steady: the program may have set the
+ * field to the current time, and the schema may have overwritten it within the same millisecond.
  *
  * @internal
  */

@@ -222,7 +222,8 @@ export function transactResult(
  * belongs to some other write.
  */
 function hasNewVersion(result: api.OperationResult): boolean {
-  // Without a default, the compiler asks about each new operation.
+  // Without a default, the compiler asks about each new operation. The cases include operations
+  // that `Operation` doesn't offer, such as a nested `transact`, which could put keys.
   switch (result.type) {
     case "put":
     case "rename":

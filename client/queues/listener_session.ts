@@ -9,6 +9,10 @@
  *    back. After a failure, the job may instead wait here, and return to step 2 (`job_fate.ts`).
  * 4. When the store has the finish, the session forgets the message.
  *
+ * A job that waits here after a failure is _refused_: its handler has failed through no fault of
+ * its own, for example at a used-up quota. The handler of a _stalled_ job waits for a call that
+ * gets no answer (`job_state.ts`).
+ *
  * A listener begins a new session after it has lost its lease, or has given back a _suspect_, a
  * message that may crash the program (`isolation.ts`). A session's _route_ says where its messages
  * come from (`listener_route.ts`). A listener for all tenants, whose routes are "shared", has a
