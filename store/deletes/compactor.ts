@@ -8,6 +8,10 @@
  * `physicalPosition` is the position at which the current removal continues: 1 at its start, and 0
  * while no removal is under way.
  *
+ * A watch may start at a compacted revision if its keys haven't changed since, but never before
+ * `watchableRevision`, the revision of the last manual compaction. A removed delete leaves no row,
+ * so `removedDeletes` keeps a _summary_ of the deletes that such a watch could miss.
+ *
  * @module
  */
 
@@ -146,6 +150,7 @@ export class Compactor {
     const hasMore = this.#takePositions(rowsMax);
     this.#removeTaken();
     if (hasMore || this.#taken.length > 0) return true;
+    // All rows are gone. The key index now frees the pages that listed them, which may take steps.
     if (this.#index.obsoleteRows.dropRemoved(state.physicalRevision)) {
       return true;
     }

@@ -15,7 +15,10 @@ const HEAD_BYTES = 1 + LEASE_DIGITS;
 
 export type LeasedKey = Pick<KeyVersion, "key" | "lease">;
 
-/** Selects a part of a lease's keys. */
+/**
+ * Selects a part of a lease's keys, for `KeyIndex.leasedAt`. The list has only the newest state, so
+ * a read of a past revision also visits the keys that have changed since, and corrects the list.
+ */
 export interface LeasedQuery {
   readonly from: Key;
   /** Infinity for the newest state, which includes the changes of a paused command. */

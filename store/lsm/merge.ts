@@ -176,6 +176,7 @@ export class Merge {
       if (isFull && progress.consumed >= consumedMin) return false;
       if (iterator.item === null) return false;
       const items = [iterator.item];
+      // Collects this key's item from each input that has one: `advance` is false at the next key.
       while (iterator.advance()) items.push(iterator.item);
       const merged = new MergedItem(items, batch, this.#context.horizon);
       if (merged.keptCount > 0) writer.add(merged);

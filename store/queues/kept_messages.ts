@@ -119,7 +119,8 @@ export class KeptMessages {
     } as const;
     this.#stepBudget.spend(workOn(head));
     if (!isKept) return index.update(head, completed, NO_PARTS);
-    // A job that has succeeded earlier has stored its result already.
+    // With `hasSucceeded`, the job has reported its success while its handler was still running.
+    // The note has had the result since then (`succeed` in `messages.ts`).
     const note = head.hasSucceeded ? undefined : encode(writeMessageNote, {
       errors: [],
       progress: index.note(head)?.progress,
