@@ -1,9 +1,10 @@
 /**
  * The leader's work when many things are due at once: timers of queues, such as the next
  * occurrences of schedules, or the ends of TTLs. One log entry runs only some of the due timers,
- * and deletes only one batch of expired keys. So the leader lets further entries follow at once
- * (`step_series.ts`), until nothing is left. Otherwise, a group without writes would get only one
- * entry in each tick, and its schedules would lose occurrences.
+ * and deletes only one batch of expired keys. So the leader proposes the command `expire` again and
+ * again, until nothing is left. Each such command is a _step_ of a series (`step_series.ts`).
+ * Otherwise, a group without writes would get only one entry in each tick, and its schedules would
+ * lose occurrences.
  *
  * @module
  */

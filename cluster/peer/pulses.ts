@@ -69,7 +69,11 @@ export class Pulses {
     return performance.now() - this.#heardMs < ms;
   }
 
-  /** True if the other node has sent or answered a pulse since the last call. */
+  /**
+   * True if the other node has sent or answered a pulse since the last call. False while this
+   * node's stream to the other node isn't open, because a node counts as merely late only if it is
+   * connected in both directions.
+   */
   take(): boolean {
     if (this.#state?.takeAnswer()) this.received();
     const isHeard = this.#hasReceived && this.#state !== null;

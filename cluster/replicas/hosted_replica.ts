@@ -342,7 +342,7 @@ export class HostedReplica {
 
   /**
    * The size of the data, as a quota of bytes counts it: the rows, without the results of jobs that
-   * are exempt from the quota, and with the entries of indexes (`entryBytes`).
+   * are exempt from the quota, and with the entries of indexes (`entryBytes`), which have no rows.
    */
   get quotaBytes(): number {
     const { entryBytes, exemptBytes } = this.group.store.usage;
