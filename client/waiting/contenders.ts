@@ -32,8 +32,9 @@ import { Slots, type Ticket } from "../transport/slots.ts";
 export interface Contested {
   /**
    * The names of the keys that the attempt has read and written. A key that it has only read
-   * counts, too, while its client has an update of that key in progress. Such updates let only the
-   * calls in the key's queue go first, and could otherwise outdate every attempt.
+   * counts, too, while its client has an update of that key in progress. Otherwise, a series of
+   * such updates could make every attempt fail, because those updates let only the calls that wait
+   * here for that key go first.
    */
   readonly keys: readonly string[];
   /** The ranges that the attempt has read, and whose answers its own writes change. */

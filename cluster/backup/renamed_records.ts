@@ -2,9 +2,9 @@
  * Keeps `dkv restore --as` from breaking an index. That restore renames the keys of Deno KV, which
  * contain the name of their database. Deno KV's own values are never indexed. But a JSON object
  * that a program has put among its keys may be. Under its new name, it may come into an index that
- * has never checked it, because a restore derives the entries without any check
- * (`store/indexes/derivation.ts`). It may also leave a _flaw_ behind: the mark with which an index
- * for all tenants notes old records that it would have refused (`store/indexes/flaws.ts`).
+ * has never checked it, or leave a flaw behind, because a restore derives the entries without any
+ * check (`store/indexes/derivation.ts`). A _flaw_ is the mark with which an index for all tenants
+ * notes old records that the index would have refused (`store/indexes/flaws.ts`).
  *
  * @module
  */

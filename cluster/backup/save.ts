@@ -37,8 +37,9 @@ export async function copyBackup(
 /**
  * Like {@linkcode copyBackup}, into a file that gets its name once it is complete and durable.
  * Only this user may read it: a backup contains all data, and the hashes of passwords.
- * An older file of that name is renamed instead of replaced if it may have data that the new backup
- * lacks, such as the data of another cluster (`last_copy.ts`). That adds to the `warnings`.
+ * An older file of that name is replaced only if that file is empty, or if the new backup is
+ * complete and from the same cluster. Otherwise, the older file is renamed (`last_copy.ts`), which
+ * adds to the `warnings`.
  */
 export function saveBackup(
   chunks: AsyncIterable<Uint8Array>,

@@ -55,8 +55,8 @@ export class BackupView {
   /**
    * Keeps the rows from a revision on, until the result is called. `ALL_ROWS` (`compaction.ts`) in
    * place of a revision keeps every row, for a full backup. While the disk is short of space, a pin
-   * gives way after a short time. A backup renews its pin in each step, so that time counts from
-   * the start of the backup.
+   * gives way after a short time. That time counts from the start of the backup, because a backup
+   * renews its pin in each step.
    */
   pin(revision: number): () => void {
     const { rowRemoval, logTimeMs } = this.#replica;
