@@ -19,9 +19,9 @@
  * The `kind` of a read tells the queue which budget for unread responses must have room: "key" for
  * small reads, "range" for other reads, and "nextPage" for the later steps of a list.
  *
- * All methods reject with the errors of `ReadGate.open` and `ReadQueue.run`, and count the bytes of
- * their results for `dkv top`. Streams that get their data in another way call `countSent` or
- * `countEvents`.
+ * The methods above reject with the errors of `ReadGate.open` and `ReadQueue.run`, and count the
+ * bytes of their results for `dkv top`. Streams that get their data in another way call `countSent`
+ * or `countEvents`.
  *
  * @module
  */

@@ -125,7 +125,8 @@ export class DoubtTracking {
 
   /**
    * Adds the missing doubts of the next records, and saves the definition. The definition also
-   * learns which indexed fields have arrays, which tells queries if they can meet a record twice.
+   * notes the last indexed field with an array, which tells queries if they can meet a record
+   * twice.
    */
   *#step(stored: StoredIndex, revision: number): Steps<void> {
     const { mvcc, definitions, writer, stepBudget: { meter } } = this.#store;
