@@ -61,7 +61,7 @@ export class PulseConnection {
     body.set(request, PREFIX_BYTES);
     http.sendData(stream, body);
     http.end(stream);
-    // No timer calls `tick` here. Without it, the count of control frames would never start anew.
+    // This connection has no timer that calls `tick`, which resets the count of control frames.
     http.tick();
     this.#flush();
   }

@@ -173,7 +173,8 @@ export class Table {
     }
     const collection = this.#collection.in(tx);
     if (row.id !== old.id) await collection.delete(`${old.id}`);
-    // Without the option `keepTtl`, a collection refuses to replace a record that has a TTL.
+    // The transaction has read the old record. If that record has a TTL, the collection would
+    // refuse a put without the option `keepTtl`.
     return (await collection.put(`${row.id}`, row, { keepTtl: false })).value;
   }
 
@@ -262,8 +263,8 @@ export class Table {
         if (++matched > offset) page.push(row);
         if (matched >= end) return page;
       }
-      // No candidates are left. Only rows that were found by their ids exceed the limit, and they
-      // all come at once.
+      // A read that differs from the limit has left no candidates. Only rows that were found by
+      // their ids can exceed the limit, and they all come at once.
       if (read !== limit) return page;
       limit = limit * factor > max ? Infinity : limit * factor;
     }

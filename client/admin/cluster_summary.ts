@@ -114,7 +114,7 @@ export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
   const [{ weakestShard, spareReplicas } = view] = informed.filter((status) =>
     status.weakestShard !== ""
   ).sort((a, b) => a.spareReplicas - b.spareReplicas);
-  // A lost majority goes before any warning. The texts below also name the nodes that cause it.
+  // A shard without a majority takes precedence over a warning: the texts below name the cause.
   if (warning !== undefined && spareReplicas >= 0) return warning;
   const members = membersOf(rows);
   const problems = problemText(members);

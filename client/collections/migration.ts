@@ -3,7 +3,7 @@
  *
  * A migration works in one shard after the other (`migration_batches.ts`), and stops at the first
  * record that fails. The store knows nothing of it: the program keeps the cursor
- * (`migration_cursor.ts`), and each record has its version in `$v` (`upgrades.ts`).
+ * (`migration_cursor.ts`), and each record tells its own version (`upgrades.ts`).
  *
  * @module
  */

@@ -167,8 +167,8 @@ export class Rerouting<Shard extends Routed> {
       const left = held.filter((pending) => {
         const reason = reasonOf(pending);
         if (reason === undefined) return true;
-        // An abort's reason is passed on as it is. Of a `DkvError`, `rejected` makes a copy whose
-        // stack shows the waiting caller.
+        // An abort's reason is passed on as it is. `rejected` would replace a `DkvError` with a
+        // copy, whose stack shows the waiting caller.
         if (pending.signal?.aborted) pending.reject(pending.signal.reason);
         else pending.resolve(rejected(reason));
         this.#release(pending);
