@@ -65,7 +65,8 @@ export function defineUndo(
       const work = transact.apply(transactionOf(writes), context);
       const result = isSteps(work) ? yield* work : work;
       // An erased tenant is closed to new keys (`../deletes/closed_tenants.ts`). In log entries
-      // from before cluster version 16, an undo that puts one of its keys opens it again.
+      // without the rule `keepsTenantsClosed`, which cluster version 16 and later set, an undo that
+      // puts one of the tenant's keys opens the tenant again.
       yield* closedTenants.reopenRestored(context.footprint, revision + 1);
       // The session of the client would keep thousands of results that nobody needs.
       return result.type === "transact" ? { ...result, results: [] } : result;

@@ -395,7 +395,7 @@ export class QueueReader {
       if (bytes > bytesMax && messages.length > 0) break;
       const message = readMessage(this.#index, head);
       // A message runs alone if it may be what crashes its listeners. The presence of `crashes`
-      // tells the client so, which then runs only one such message at a time.
+      // tells the client so, which then holds other such messages back for a limited time.
       messages.push(
         head.isAlone ? { ...message, crashes: head.crashes } : message,
       );

@@ -92,7 +92,8 @@ export function* listIndexes(
 
 /**
  * The first tenants, each with its `/`, for which a declaration has failed. Such a tenant has a
- * _flaw_: a key that marks duplicates, or a record that can't be indexed (`../indexes/flaws.ts`).
+ * _flaw_: a key that marks either duplicates or a record that can't be indexed
+ * (`../indexes/flaws.ts`).
  */
 function* tenantsWithFlaws(
   declaration: IndexPlace,

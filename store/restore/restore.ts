@@ -317,8 +317,8 @@ export class Restore {
         `Block ${step.block} of the restore arrived before block ${state.blocks}`,
       );
     }
-    // `value` has the versions, which must all come first. The keys of a lease are counted when the
-    // lease is loaded, and the entries of indexes are derived from the loaded records.
+    // `value` has the versions. They must all come first, because the keys of a lease are counted
+    // when the lease is loaded, and the entries of indexes are derived from the loaded records.
     if (step.value.length > 0 && leases.next !== undefined) {
       return malformed("keys follow leases");
     }

@@ -239,8 +239,8 @@ export function newSession(
 function toSessionRow(session: Session): SessionRow {
   const results: StoredResult[] = [];
   session.results.forEach((result, sequence) => {
-    // The error WRONG_SHARD has the hash position of the refused key. The protobuf message of an
-    // error has no field for that position, so the row keeps the position beside the result.
+    // A WRONG_SHARD for a key of another shard has that key's hash position. The protobuf message
+    // of an error has no field for that position, so the row keeps the position beside the result.
     const foreignPosition = result.type === "error"
       ? result.foreignPosition
       : undefined;
