@@ -222,8 +222,8 @@ export function transactResult(
  * belongs to some other write.
  */
 function hasNewVersion(result: api.OperationResult): boolean {
-  // Without a default, the compiler asks about each new operation. The cases include operations
-  // that `Operation` doesn't offer, such as a nested `transact`, which could put keys.
+  // Without a default, the compiler asks about each new operation. A nested `transact` could put
+  // keys, but never occurs here, because `Operation` doesn't offer it.
   switch (result.type) {
     case "put":
     case "rename":

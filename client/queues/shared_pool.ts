@@ -188,8 +188,8 @@ export class SharedPool extends HandlerPool {
   }
 
   /**
-   * False if a job of a silent shard would only start in order to wait, or if the session's lease
-   * may have expired, so that another listener could have the job.
+   * A job of a silent shard would only start in order to wait. If the session's lease may have
+   * expired, another listener could already have the job.
    */
   #mayStart(session: ListenerSession, nowMs: number): boolean {
     return session.state === "open" && !this.#shareOf(session).isSilent &&
@@ -272,7 +272,6 @@ export class SharedPool extends HandlerPool {
     }
   }
 
-  /** Tells each share what its jobs use, gives it its credits, and publishes them. */
   #divide(): void {
     const nowMs = performance.now();
     const open = [...this.sessions].filter(({ state }) => state === "open");

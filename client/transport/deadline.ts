@@ -125,7 +125,7 @@ export class Deadline extends Timeout {
   /**
    * Returns the options for the next step: the time that is left, and the signal. If the call has
    * no timeout, the options have none either, so that the step gets the timeout of the client.
-   * Through `STEP_OF`, the step tells this call when the step moves up or gets an answer.
+   * Through `STEP_OF`, the step reports its progress to this call (`moveUp` and `noteAnswer`).
    *
    * @throws {DkvError} DEADLINE_EXCEEDED, or the reason of the abort.
    */

@@ -73,7 +73,8 @@ interface WriteOptions extends RetryOptions {
  * The limits of an attempt, counted from 1. If the call has a slot (`slots.ts`), its attempt gets
  * more time whenever a response ahead of it arrives, so a node is given up only if its connection
  * is silent. Such a response also starts the client's default timeout of the whole call again
- * (`moveUp`), but only in the first attempts: a call that keeps failing must end in a busy client.
+ * (`moveUp`), but only in the first attempts. Otherwise, a call that keeps failing would never end
+ * in a busy client.
  */
 function limitsOfAttempt(
   attempts: number,
