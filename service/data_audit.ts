@@ -161,7 +161,8 @@ export class DataAudit {
     const start = beginningOf(range.start);
     const keys = ended.deleted + remaining;
     const logged = this.#logged.get(id);
-    // A true later batch begins no earlier than the logged delete, and finds no more keys.
+    // A later batch is covered by the logged line if it begins no earlier and counts no more keys
+    // than that line. Keys that were created meanwhile count too, and can cause another line.
     if (logged && logged.start <= start && keys <= logged.keys) return null;
     this.#logged.set(id, { start, keys });
     if (this.#logged.size > REMEMBERED_DELETES_MAX) {

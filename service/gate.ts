@@ -86,9 +86,9 @@ function splitCheckOf(
 
 /**
  * Lets the replica catch up before a write is refused for lack of a permission, because the user or
- * the permission may be new. When the promise resolves, check the permission again. Only few such
- * callers may wait ({@linkcode ReadGate.waitForPermission}): for any other, the promise rejects
- * with `refusal`.
+ * the permission may be new. When the promise resolves, check the permission again. Only a few such
+ * callers may wait at a time ({@linkcode ReadGate.waitForPermission}). If the caller may not wait,
+ * the promise rejects with `refusal`.
  */
 export function waitAfterRefusal(
   gate: ReadGate,
