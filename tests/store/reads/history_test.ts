@@ -83,8 +83,7 @@ Deno.test("diff: recreated keys take room on a page, at any time", () => {
   assertEquals(pageAt(1000), [0, KEYS[PAGE_KEYS]]);
 });
 
-// The retry of a revert gets the result of its first attempt. If the retry's page ended later, the
-// client would go on after keys that no attempt has reverted.
+// The retry of a revert gets the results of its first attempt, and so should find the same page.
 Deno.test("diff: a page ends at the same key on a slow disk", () => {
   const keys = Array.from({ length: 400 }, (_, n) => `key${100 + n}`);
   const pageWith = (timer: StepTimer) => {
