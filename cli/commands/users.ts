@@ -10,11 +10,13 @@ import { DkvError } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
 import type { Keys } from "../../client/client.ts";
 import type { Access, Permission, User, Users } from "../../client/users.ts";
+import { parseEntryKey } from "../../proto/formats/denokv_keys.ts";
 import { BUILT_IN_ROLES } from "../../proto/formats/roles.ts";
 import { lookUp } from "../arguments.ts";
 import { lacksSeparator } from "../../client/calls/separator.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect } from "../connection.ts";
+import { shownKey } from "../denokv_text.ts";
 import { UsageError } from "../exit.ts";
 import { defined, type Flags, invalid, text, toggle } from "../flags.ts";
 import { readPassword } from "../identity.ts";
@@ -24,7 +26,7 @@ import {
   formsOf,
   type Invocation,
 } from "../invocation.ts";
-import { BOUNDS, keyOf, KEYS_FLAGS, rangeOf } from "../selection.ts";
+import { BOUNDS, keyOf, KEYS_FLAGS, keysBelow, rangeOf } from "../selection.ts";
 import { note, shellWord, table } from "../terminal.ts";
 
 type Action<F extends Flags> = (
@@ -75,7 +77,8 @@ export const role = command({
       if (!access) {
         throw invalid("role grant", Object.keys(ACCESSES).join(", "), word);
       }
-      const { prefix } = cli.flags;
+      const keys = keysOf(cli);
+      const prefix = "prefix" in keys ? keys.prefix : undefined;
       if (lacksSeparator(prefix)) {
         throw new UsageError(
           `--prefix must end in / or :, so use ${
@@ -86,7 +89,7 @@ export const role = command({
         );
       }
       const options = defined({ database: cli.flags.database });
-      return users.grantPermission(name, access, keysOf(cli), options);
+      return users.grantPermission(name, access, keys, options);
     },
     "revoke NAME [--database DB] KEYS": (users, [name], cli) => {
       const options = defined({ database: cli.flags.database });
@@ -132,7 +135,7 @@ function keysOf(cli: Invocation<typeof ROLE_FLAGS>): Keys {
     key === undefined
       ? undefined
       : { range: { gte: keyOf(key), lte: keyOf(key) } },
-    prefix === undefined ? undefined : { prefix },
+    prefix === undefined ? undefined : keysBelow(prefix),
     rangeOf(cli),
   ].filter((selected) => selected !== undefined);
   if (keys !== undefined && others.length === 0) return keys;
@@ -145,13 +148,18 @@ function keysOf(cli: Invocation<typeof ROLE_FLAGS>): Keys {
  */
 function rangeText({ start, end = new Uint8Array() }: Permission): string {
   const [from, to] = [toLatin1(start), toLatin1(end)];
-  if (to === `${from}\0`) return printable(start);
+  if (to === `${from}\0`) return shownKey(start);
+  // The keys that begin with some parts of a Deno KV key: see `folderRange`.
+  const parts = from.slice(0, -1);
+  if (from === `${parts}\0` && to === `${parts}\xff` && parseEntryKey(parts)) {
+    return `${shownKey(start.subarray(0, -1))}…`;
+  }
   const last = start.at(-1);
   const afterPrefix = last !== undefined &&
     from.slice(0, -1) + String.fromCharCode(last + 1);
   if (to === afterPrefix) return `${printable(start)}…`;
   if (from === "" && to === "") return "all";
-  return `${printable(start)} to ${printable(end) || "the end"}`;
+  return `${shownKey(start)} to ${shownKey(end) || "the end"}`;
 }
 
 // ------------------------------------------------------------------ users

@@ -126,6 +126,19 @@ async function keysOfDenoKv(dkv: CommandLine, cluster: TestCluster) {
   assertEquals(await stored(), [[5, Uint8Array.of(65)], [6, 2], [7, 4]]);
   await dkv.json(`txn --then 'del --prefix denokv/default/["seats"]'`);
   assertEquals(await stored(), []);
+
+  const seats = 'denokv/default/["seats"]';
+  await dkv.prints("role add usher", "");
+  await dkv.prints(`role grant usher read --prefix '${seats}'`, "");
+  await dkv.prints(`role grant usher write --key '${key(1)}'`, "");
+  const role = (await dkv.json("role")).flat().find(({ name }) =>
+    name === "usher"
+  );
+  assertEquals(
+    role.permissions.map(({ keys }: { keys: string }) => keys).sort(),
+    ['denokv/default/["seats", 1]', `${seats}…`],
+  );
+  await dkv.prints(`role revoke usher --prefix '${seats}'`, "");
 }
 
 async function transactions(dkv: CommandLine): Promise<void> {
