@@ -1,17 +1,30 @@
 /**
  * Makes a backup of the whole running cluster, for `dkv backup` and `etcdctl snapshot save`.
  *
- * ```text
- *   default ─▶ its catalogue names the groups ─▶ for each group:
- *                                                a linearizable read, then the group's section,
- *                                                from this node's replica or from another node
- * ```
+ * `read` serves three kinds of request. A _cursor_ says where a group's last section has ended.
+ *
+ * | Request           | Sender                | Response                                         |
+ * | ----------------- | --------------------- | ------------------------------------------------ |
+ * | without cursors   | any client            | a _full_ backup                                  |
+ * | with cursors      | `dkv backup --follow` | an _incremental_ backup                          |
+ * | with a `group`    | another node          | only that group's section, from the replica here |
+ *
+ * A backup is a header and a series of _frames_ (`cluster/backup/frame.ts`):
+ *
+ * 1. The node catches up with `default`, checks the cluster's id, and sends the header.
+ * 2. It sends the section of `default`. The catalogue in that section names the other groups.
+ * 3. It sends the section of each of these groups, after a linearizable read. The section comes
+ *    from this node's replica (`replica_reader.ts`), or is _relayed_ from another node (`#group`).
+ *
+ * The two kinds of backup differ in step 3:
+ *
+ * |                      | Full                       | Incremental                              |
+ * | -------------------- | -------------------------- | ---------------------------------------- |
+ * | a section has        | the group's whole state    | the changes, if the replica has them all |
+ * | no replica delivers  | tries again, and fails     | marks the group as missing, and goes on  |
+ * | a shard has split    | adds the child's section   | the child may inherit the cursor         |
  *
  * The client's pace drives every step, so a backup has only a few pages in memory.
- *
- * An _incremental_ backup, as `dkv backup --follow` asks for, has only the changes of a group, if
- * the replica still has them all. Its request has a _cursor_ for each group, which says where the
- * group's last section has ended. A request without cursors gets a full backup.
  *
  * While a node applies more than 200 writes a second, it sends a full backup more slowly to leave
  * room for them (`replica_reader.ts`).
@@ -71,11 +84,15 @@ export interface BackupCall extends CallOptions {
   readonly hasDigest?: boolean;
 }
 
+/**
+ * One call of `read`, with its request. The backup is incremental if `cursors` isn't empty. The
+ * field `reader` is the client's side of the call, and not the service's `ReplicaReader`.
+ */
 interface Job extends BackupRequest, BackupCall {
   /** The cursors of the request, and the cursors that new shards inherit from their parents. */
   readonly cursors: Map<GroupId, Cursor>;
   /** Set if an incremental backup couldn't read a group, whose changes the next backup must get. */
-  hasGap?: boolean;
+  hasMissingGroup?: boolean;
 }
 
 /** What this node knows about the cluster. Its replica of `default` may be behind the leader. */
@@ -206,7 +223,7 @@ export class BackupService {
       round: job.round,
       hasDigest: job.hasDigest ?? false,
     }, this.#sectionsInFormat(format, job));
-    if (job.hasGap) return;
+    if (job.hasMissingGroup) return;
     this.#sentMs[isIncremental ? "follow" : "full"] = performance.now();
   }
 
@@ -231,9 +248,13 @@ export class BackupService {
     );
   }
 
+  /**
+   * The sections of `default` and of all other groups. An incremental backup also reports as
+   * deleted each group that has a cursor, but is neither listed nor being made by a split.
+   */
   async *#sections(job: Job): AsyncGenerator<BackupFrame> {
     let groups: GroupName[] = [];
-    let hidden: string[] = [];
+    let restoring: string[] = [];
     let unborn: GroupId[] = [];
     // The catalogue is in the section of `default`. Take the lists at the moment when that section
     // begins, so that the backup has all the groups of its own catalogue.
@@ -241,11 +262,11 @@ export class BackupService {
       groups = this.#groups();
       unborn = this.#unbornGroups();
       if (job.cursors.size === 0) {
-        hidden = this.#cluster.catalogue().restoring();
+        restoring = this.#cluster.catalogue().restoring();
       }
     };
     yield* this.#reader.section(this.#nameOf(DEFAULT), { ...job, onBegin });
-    for (const name of hidden) {
+    for (const name of restoring) {
       const text = `Database ${name} was left out at ${
         formatTime(this.#cluster.wallMs())
       }: its restore had not finished`;
@@ -300,8 +321,8 @@ export class BackupService {
 
   /**
    * The section of one group, from the first replica that can deliver it, beginning with this
-   * node's. If none can, a full backup tries again for a while, and then fails. An incremental
-   * backup marks the group as missing, and the next one fetches its changes.
+   * node's. If none can, a full backup tries again for `GROUP_WAIT_MS`, and then fails. An
+   * incremental backup marks the group as missing, and the next backup fetches its changes.
    *
    * If a replica fails in the middle of the section, its frames stay in the backup, and the next
    * replica begins the section again. Readers ignore a section without its last frame.
@@ -340,7 +361,7 @@ export class BackupService {
       }
       const reason = reasons.join("; ");
       if (job.cursors.size > 0) {
-        job.hasGap = true;
+        job.hasMissingGroup = true;
         return yield describe("missing", { ...name, isDeleted: false, reason });
       }
       deadlineMs ??= performance.now() + GROUP_WAIT_MS;

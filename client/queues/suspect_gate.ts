@@ -5,6 +5,19 @@
  * such a message causes would count against the suspect, and could make a harmless suspect a dead
  * letter.
  *
+ * The listener's pool (`shared_pool.ts`) asks `admit` before it starts any job. If the answer is
+ * no, the pool starts nothing for now, and asks again later. A suspect passes the gate like this:
+ *
+ * 1. The suspect waits for the listener's running handlers to end, for at most `DRAIN_MS`.
+ * 2. It waits while a suspect of any listener has reserved the process (`isolation.reserved`).
+ * 3. It starts, and the gate is _shut_: `admit` refuses all jobs, and the pool, which also asks
+ *    `isShut`, counts none of its `concurrency` as free.
+ * 4. The gate opens when the listener no longer holds the suspect, or after `reservedMsOf`, which
+ *    is half a second at first, and grows with each crash that counts against the suspect.
+ *
+ * The gate is also open while the store refuses the suspect's calls, or doesn't answer them. Once
+ * an ordinary message has started, the gate forgets the suspect.
+ *
  * @module
  */
 
@@ -36,10 +49,7 @@ export class SuspectGate {
     this.#retry = retry;
   }
 
-  /**
-   * True while a suspect keeps all other messages out. A suspect whose calls the store refuses, or
-   * doesn't answer, keeps no message out.
-   */
+  /** True while a suspect keeps all other messages out. */
   isShut(nowMs: number): boolean {
     if (this.#isolated === null) return false;
     const { held, endMs } = this.#isolated;
@@ -64,7 +74,7 @@ export class SuspectGate {
     }
     this.#drainEndMs ??= nowMs + DRAIN_MS;
     if (!isIdle && this.#waitsUntil(this.#drainEndMs, nowMs)) return false;
-    // Another suspect runs in this process. The promise resolves when the next suspect may start.
+    // `runIsolated` sets this promise for a suspect, and resolves it when the reservation ends.
     if (isolation.reserved !== null) {
       void isolation.reserved.then(this.#retry);
       return false;

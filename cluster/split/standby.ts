@@ -6,9 +6,23 @@
  * that is done. So the node makes the copy beforehand. This _standby_ then applies the same entries
  * as the parent, and has only a few entries left when the parent reaches the split entry.
  *
- * ```text
- *   a worker copies the file ─▶ its store is loaded ─▶ it follows the log ─▶ it becomes the child
- * ```
+ * `child_files.ts` creates the standby and drives it. The standby works in scheduled steps:
+ *
+ * 1. The constructor has a worker copy the parent's file, once that file is committed.
+ * 2. The standby loads the store of the copy, and applies the entries that the parent has applied
+ *    meanwhile. Then `hasCaughtUp` is true, and `splits.ts` can report this node as ready.
+ * 3. `follow` is called on every tick, and applies the parent's newer entries.
+ * 4. The parent stops after the split entry. So does the standby, and `isAtSplit` is true.
+ * 5. `adopt` makes the copy the child's file, which ends the standby.
+ *
+ * A standby can also stop early. It never continues afterwards: a retry takes a new standby.
+ *
+ * | Cause                                    | Outcome                                            |
+ * | ---------------------------------------- | -------------------------------------------------- |
+ * | the disk is full, or the worker fails    | the standby ends, and `failure` has the error      |
+ * | damaged data, or another error in a step | the standby ends, and the parent fails instead     |
+ * | the standby can't follow the parent      | `isLost` is true; `child_files.ts` calls `discard` |
+ * | the child's file is no longer wanted     | `child_files.ts` calls `discard`                   |
  *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
@@ -83,6 +97,7 @@ export class Standby {
    */
   #waiting: Steps<void> | null = null;
   #hasCaughtUp = false;
+  /** Set by {@linkcode discard}, which also follows an adoption and each error. */
   #hasEnded = false;
   #failure: DkvError | null = null;
 
@@ -113,7 +128,7 @@ export class Standby {
     return this.#hasCaughtUp;
   }
 
-  /** Why the standby has ended, such as a full disk; null if it hasn't failed. */
+  /** The error for which the standby has given up, such as a full disk; otherwise null. */
   get failure(): DkvError | null {
     return this.#failure;
   }
@@ -146,7 +161,10 @@ export class Standby {
     this.#continue(this.#catchUp(store));
   }
 
-  /** Runs the steps until they end, or until a large entry must wait for its turn. */
+  /**
+   * Runs the steps until they end, or until a large entry must wait for its turn. `#apply` puts
+   * such an entry in line with `notePause`, and `largeEntries` calls `#onTurn` when it may go on.
+   */
   #continue(steps: Steps<void>): void {
     const { largeEntries } = this.#options.files;
     this.#schedule(() => {
@@ -166,7 +184,7 @@ export class Standby {
 
   /**
    * Makes the copy the child's file, and ends the standby. Returns the loader of that file, or
-   * null after a {@linkcode failure}. The standby must be at the split entry.
+   * null after an error. The standby must be at the split entry.
    */
   *adopt(): DiskSteps<StoreLoader | null> {
     const { parent, child, files: { journal }, logger } = this.#options;

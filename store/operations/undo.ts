@@ -3,14 +3,17 @@
  * and not writers, so that undos can follow each other:
  *
  * ```text
- *   all keys have their values from before the write   succeeds without a change
- *   all keys have the values of the write              restores the earlier values
- *   otherwise                                          UNDO_REFUSED
+ *   1. all keys have their values from before the write       succeeds without a change
+ *   2. a key doesn't have the value of the write              UNDO_REFUSED
+ *   3. a key has or had a lease, or its earlier TTL is over   UNDO_REFUSED
+ *   4. otherwise                                              restores the earlier values
  * ```
+ *
+ * The first case that applies wins. A value is compared together with its lease or deadline.
  *
  * A node first reads the history (`service/grpc/history.ts`), and puts the keys of the write into
  * the command, each with its value and lease from before the write. A key without a value didn't
- * exist then. But the store decides between the three cases, and not that node. Otherwise, the
+ * exist then. But the store decides between these cases, and not that node. Otherwise, the
  * retry of an undo that was applied could report a refusal.
  *
  * Half a transaction is a state that no program has ever written, so an undo is one command. The
@@ -105,7 +108,13 @@ function* plan(
   return yield* compareKeys(undo, store);
 }
 
-/** Like {@linkcode plan}, for a revision that the history has. */
+/**
+ * Decides between the cases in the opening comment, for a revision that the history has. Each key
+ * has three states: `before` the write, as `written` by the write, and `now`.
+ *
+ * An _obstacle_ is a reason why a key can't be restored (cases 2 and 3). An obstacle alone doesn't
+ * end the loop, because all keys may still prove to be as they were before the write (case 1).
+ */
 function* compareKeys(
   undo: Undo,
   store: StoreParts,
@@ -116,7 +125,8 @@ function* compareKeys(
     const before = value === undefined ? null : { value, lease };
     const written = yield* entryAt(store, { key, revision: undo.revision });
     const now = yield* entryAt(store, { key, revision: store.mvcc.revision });
-    // A renewal doesn't count as a change, unless the write itself has only moved the deadline.
+    // A renewal doesn't count as a change, unless the write itself has changed at most the
+    // deadline. Then only the deadline can tell `before` and `written` apart.
     const isTtlOnly = isSameOrRenewed(before, written) ||
       isSameOrRenewed(written, before);
     const matches = isTtlOnly ? isSame : isSameOrRenewed;
