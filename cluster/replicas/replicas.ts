@@ -1,6 +1,14 @@
 /**
  * All replicas of a node, with one way to open, verify, load and remove them. `default` opens
- * first, because its catalogue says which other replicas belong here.
+ * first, because its catalogue says which other replicas belong here. `../host.ts` calls `tick`,
+ * which keeps three things in agreement:
+ *
+ * - The catalogue says which replicas are _placed_ on this node. It has three lists for a group:
+ *   the `replicas` that the group should have, the `former` replicas that it is moving away from,
+ *   which may still be members, and its first members, the `founders`.
+ * - The _list_, on disk, says which replicas this node has created (`replica_list.ts`). By the
+ *   list, the node tells a lost file from a new replica.
+ * - A {@linkcode Slot}, in memory, has the state of each replica that the node has begun to open.
  *
  * ```text
  *   opening ── store loaded in steps ─▶ running ── left its group ──▶ deleted
@@ -8,9 +16,19 @@
  *                        └── left its group ──▶ file set aside; the balancer places a new replica
  * ```
  *
+ * 1. At the start, and after the catalogue has changed, a tick begins `#reconcile`. It first
+ *    deletes each listed replica that is no longer placed here, and then opens each placed replica
+ *    that has no slot yet.
+ * 2. _Opening:_ `#open` creates the file if a new replica has none, opens the file, and adds a new
+ *    replica to the list. If the disk is full, a later tick tries again. `#start` then loads the
+ *    store, while the file is verified in the background.
+ * 3. _Running:_ `#run` starts the replica, which gets messages and ticks from then on.
+ * 4. _Damaged:_ the errors of a replica go to `#fail`, which stops either this replica or the node.
+ *    On later ticks, `#leave` proposes to take a damaged replica out of its group. Step 1 then
+ *    removes the replica.
+ *
  * Invariant: a replica that may have lost a vote or an entry never runs again under its id, or it
- * could vote twice in one term. To notice a lost file, the node keeps a list on disk of the
- * replicas that it has created. A damaged replica stays silent, as if it had crashed, until a
+ * could vote twice in one term. A damaged replica stays silent, as if it had crashed, until a
  * majority has removed it from its group. Its file is kept until then, because it may be the last
  * copy of some writes.
  *
@@ -21,10 +39,6 @@
  * Damage of the journal or of `default.db` stops the node instead, which must then join as a new
  * member, and copy its intact replicas again, too. The replica of `default` is the node's
  * membership itself, and has the users and the catalogue that the other replicas depend on.
- *
- * The catalogue has three lists for a group: the `replicas` that it should have, the `former`
- * replicas that it is moving away from, which may still be members, and its first members, the
- * `founders`.
  *
  * An idle group is _quiescent_: it sends no heartbeats (`../group/quiescence.ts`). Its replica may
  * then become _dormant_, and gets no ticks until it is _awake_ again (`dormancy.ts`).
