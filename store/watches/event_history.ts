@@ -2,8 +2,14 @@
  * Reads past changes from the rows, in pages and in the order in which they were made. A watcher
  * (`watch.ts`) that starts in the past or has fallen behind gets its events from here.
  *
- * If few keys of the range have changed, their positions come from the key index. Otherwise, all
- * rows are read in their order. `changed_rows.ts` chooses between the two.
+ * 1. If the watcher's next revision is compacted, the watcher calls `searchCompacted`, in several
+ *    steps for a large range, to learn whether the compaction has removed a change that the watcher
+ *    needs.
+ * 2. The watcher calls `page`. Each row is one put or delete, and has a _position_ in the order of
+ *    the changes. If few keys of the range have changed, their positions come from the key index.
+ *    Otherwise, all rows are read in their order. `changed_rows.ts` chooses between the two.
+ * 3. The next call of `page` continues at the revision `throughRevision + 1`, with the page's
+ *    `nextPosition` and `skip`, until the watcher has caught up.
  *
  * @module
  */
@@ -168,9 +174,19 @@ export class EventHistory {
   }
 
   /**
-   * Reads one page of past changes, for a watcher that is behind.
+   * Reads one page of past changes, for a watcher that is behind. The page goes up to
+   * `lastRevision` or the newest revision, unless it first reaches one of these bounds:
    *
-   * @throws {DkvError} REVISION_COMPACTED
+   * - `eventsMax` events, or `bytesMax` bytes of events
+   * - `rowsMax` rows of the range, or `OTHER_ROWS_MAX` rows of other keys
+   * - the end of the step's time, after at least `ROWS_MIN` rows
+   * - with `isOneRevision`, a row of a revision after `fromRevision`
+   *
+   * At a bound in the middle of a revision, the page leaves that whole revision to the next page.
+   * Only `fromRevision` itself is divided: the page has a part of it, and `nextPosition` says where
+   * the rest begins. A page may be empty although later pages have events.
+   *
+   * @throws {DkvError} REVISION_COMPACTED, unless one call of `searchCompacted` returns true
    */
   page(options: HistoryOptions): HistoryPage {
     const { fromRevision, eventsMax, bytesMax, rowsMax } = options;
