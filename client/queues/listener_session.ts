@@ -1,17 +1,24 @@
 /**
  * The messages that a queue's listener holds under one lease, from their arrival until the store
- * knows how they have ended. A message takes this way:
+ * knows how they have ended. A message takes this way, with the job's `state` in parentheses:
  *
- * 1. It arrives on a stream (`receiver`), and becomes a {@linkcode HeldJob} in `waiting`.
+ * 1. It arrives on a stream (`receiver`), and becomes a {@linkcode HeldJob} in `waiting`
+ *    (`unstarted`).
  * 2. The pool takes it from there when a _credit_, one unit of the listener's `concurrency`, is
- *    free (`handler_pool.ts`), and calls `handle`, which runs the program's handler.
- * 3. The session sends the store a "finish", which completes the message, fails it, or gives it
- *    back. After a failure, the job may instead wait here, and return to step 2 (`job_fate.ts`).
+ *    free (`handler_pool.ts`), and calls `handle` (`running`). `handle` checks the message's
+ *    schema, asks `#admit` whether the handler may still start, and runs the program's handler.
+ *    While the handler waits for a call that gets no answer, `shared_pool.ts` takes the credit away
+ *    (`stalled`).
+ * 3. `#conclude` decides what follows the run. Usually, the session sends the store a finish, which
+ *    completes the message, fails it, or gives it back, and the pool frees the credit (`ended`).
+ *    But a handler may have failed through no fault of its own, for example at a used-up quota. Its
+ *    job may then pause in this session without a credit (`refused`), and return to step 2 through
+ *    `waiting` or `retries`.
  * 4. When the store has the finish, the session forgets the message.
  *
- * A job that waits here after a failure is _refused_: its handler has failed through no fault of
- * its own, for example at a used-up quota. The handler of a _stalled_ job waits for a call that
- * gets no answer (`job_state.ts`).
+ * Two words have their own meaning here. A `doubt` is a reason to fear that the lease has ended, so
+ * that other listeners may have the messages; no handler starts during a doubt. A `turn` orders the
+ * sessions that compete for a credit.
  *
  * A listener begins a new session after it has lost its lease, or has given back a _suspect_, a
  * message that may crash the program (`isolation.ts`). A session's _route_ says where its messages
@@ -522,7 +529,17 @@ export class ListenerSession {
     });
   }
 
-  /** Decides what follows a run. */
+  /**
+   * Decides what follows a run. The first rule that applies wins:
+   *
+   * 1. The session is lost: the store is told nothing.
+   * 2. A commit of the handler has completed the message: the store gets a finish only if it must
+   *    learn that the message's ordering key is free now.
+   * 3. The handler wasn't called: the message is given back.
+   * 4. The handler has returned, and wasn't interrupted: the message is completed. An interrupted
+   *    handler may have returned without doing its work.
+   * 5. Otherwise, the run has failed, and `job_fate.ts` decides.
+   */
   #conclude(
     held: HeldJob,
     { run, end, waitedMs }: {
@@ -533,13 +550,10 @@ export class ListenerSession {
   ): void {
     if (this.state === "lost") return this.#end(held, null);
     const finish = this.#finishOf(held, waitedMs);
-    // A commit of the handler has completed the message. The store needs a finish only to learn
-    // that the message's ordering key is free now.
     if (run.hasCompleted) return this.#end(held, run.keepsKey ? finish : null);
     if (end.type === "unstarted") {
       return this.#end(held, { ...finish, isUnstarted: true });
     }
-    // An interrupted handler may have returned without doing its work.
     if (end.type === "returned" && !run.isInterrupted) {
       return this.#end(held, finish);
     }
