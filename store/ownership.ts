@@ -4,17 +4,31 @@
  *
  * A _position_, here, is the number that the hash of a shard key gives to its keys, and a shard
  * owns a range of positions (`proto/formats/shard_layout.ts`). A database is created with `base`
- * shards of `INITIAL_WIDTH` positions each. A shard may have foreign keys while its `trimCursor`
- * isn't null, and in its history before `trimmedRevision`.
+ * shards of `INITIAL_WIDTH` positions each. Shards are numbered from 0, and each child gets the
+ * next free number. For example, the only shard of a database splits at revision 50:
  *
- * A call states how many shards its client knows. The caller is "stale" if this shard has split
- * since, which means that the number is below the shard's `shardsMin`. A stale caller can write
- * nothing, and can only read the revisions before that split, where it sees the range that the
- * shard had then. The node's own ("trusted") calls are never checked.
+ * ```text
+ *   shard 0       range        shardsMin   trimCursor   trimmedRevision   has foreign keys
+ *   at first      all          1           null         0                 no
+ *   split         lower part   2           ""           0                 yes
+ *   trimming      lower part   2           advances     0                 yes
+ *   trimmed       lower part   2           null         say 70            in revisions before 70
+ * ```
+ *
+ * The child, shard 1, begins with the state "split" and the upper part. `splits/splitting.ts` and
+ * `splits/trimming.ts` change that state. This module checks requests against it: the store calls
+ * `refusalOfWrite` as it applies a command, reads call `filterFor`, and watches `watchScope`.
+ *
+ * A call states how many shards its client knows. The caller is _stale_ if that number is below
+ * `shardsMin`, because the client has then missed a split of this shard. That is unrelated to a
+ * stale read. A stale caller can write nothing. It can read keys only up to the split's revision,
+ * 50, where it sees the range that the shard had then. The node's own ("trusted") calls are never
+ * checked.
  *
  * A declaration for all tenants (`proto/formats/tenant.ts`) has no shard key: every shard owns it.
  *
- * Each of these rules prevents a race with a split:
+ * Each of these rules prevents a race with a split. Most are kept by other modules, together with
+ * the checks here:
  *
  * - The parent answers from the client's session before it checks the shard. So the retry of a
  *   write that was applied before the split isn't sent to the child.
@@ -278,7 +292,18 @@ export class Ownership {
 
   /**
    * Checks a read at a revision, 0 for the newest. Returns the filter for the keys that it may
-   * see, or null if there is nothing to hide.
+   * see, or null if there is nothing to hide. The first rule that fits decides:
+   *
+   * 1. A database without shards, and a trusted caller, need no check.
+   * 2. A stale caller passes if its request uses no data. Otherwise, it must name a revision up to
+   *    the first split that it has missed, and is checked against the range before that split.
+   * 3. A caller that states no number of shards is refused if it reads across shard keys, at a
+   *    revision up to the last split. It may be in the middle of a list that began before the
+   *    split, and the rest of that list would silently lack the keys of the new shard.
+   * 4. Any other read is checked against the current range.
+   *
+   * A check against a range refuses a key, or a range of keys, whose only shard key is foreign. A
+   * read across shard keys passes, and gets a filter if its revision may have foreign keys.
    *
    * @throws {DkvError} WRONG_SHARD
    */
@@ -299,8 +324,6 @@ export class Ownership {
       }
       return checkRead(access, rangeBefore(missed, shard));
     }
-    // A caller that states no number may be in the middle of a list that began before the split.
-    // The rest of that list would silently lack the keys of the new shard.
     const isAmbiguous = known === undefined && revision > 0 &&
       revision <= (shard.splits.at(-1)?.revision ?? 0);
     if (isAmbiguous && someOf(access, spansShardKeys)) {

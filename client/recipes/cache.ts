@@ -3,14 +3,34 @@
  * have changed. The feed carries no values, so writes of other keys cost the cache only a few bytes
  * each.
  *
- * A _slot_ is what the cache has of one key. The cache creates a key's slot before it reads the
- * key, so that it also records a change that arrives during the read. The response is kept only if
- * it is at least as new as each such change.
+ * A _slot_ is what the cache has of one key. It is _empty_, _reading_ (it has a `read`) or _filled_
+ * (it has an `entry`):
  *
- * Callers that miss a key during its read wait for that read, instead of sending their own. A write
- * of this client empties the slot of its key, so later callers don't find the read from before the
- * write. A put of a cached key, without a TTL or a lease, takes the place of the next read, because
- * the cache can build the new entry from the put and its response.
+ * ```text
+ *   event                                        the key's slot afterwards
+ *   a miss sends a read                          reading
+ *   the read returns                             filled; empty if a newer change was reported
+ *   the read fails                               none
+ *   the feed reports a change, while reading     still reading, and `changedAt` notes the change
+ *   the feed reports a change after the entry    empty
+ *   this client writes the key                   empty, so that later callers see the write
+ *   this client puts it without TTL or lease     reading: the put's response yields the entry
+ *   an eviction, or a watch opens or fails       none
+ * ```
+ *
+ * A key without a slot gets one only from a read. A put counts as a read only if the key has a slot
+ * and the feeds are _fresh_: a node has confirmed within `staleMsMax` that the feeds lack no
+ * change. A new read or a write of the key replaces the slot's object, so an overtaken read finds
+ * that it has lost its slot.
+ *
+ * `get` takes the first of these ways that is open:
+ *
+ * 1. A hit. The slot must be filled, the feeds fresh, and the entry's TTL not ended. No _wide_
+ *    write, which names no single keys, may be under way.
+ * 2. It _joins_ the slot's read, and so shares the result (`#share`). That read must be younger
+ *    than `staleMsMax`, and no wide write may have begun or ended since the read began.
+ * 3. It sends a new read (`#read`). This is the only way while a write of the key waits inside the
+ *    client, because the feeds learn of a write only when it is sent.
  *
  * A caller that shares a read may have to read again, say because the starter of the read aborts.
  * If this client had written the key meanwhile, the caller would see a write that was called later.
@@ -108,6 +128,7 @@ export class Cache implements Disposable {
     this.#bytesMax = options.bytesMax ?? BYTES_DEFAULT;
     this.#feeds = new Feeds(requests, {
       keysOnly: true,
+      // A new watch has opened (`load`), or the watch has failed (`lose`): changes may be missing.
       load: () => this.#clear(),
       lose: () => this.#clear(),
       apply: (_, changes) => {
@@ -115,6 +136,7 @@ export class Cache implements Disposable {
           this.#invalidate(nameOf(keyBytes), revision);
         }
       },
+      // The feeds call these two for this client's writes. `names` is null for a wide write.
       beforeWrite: (name) => this.#sendFallback(name),
       write: (write, { names, catchUp, put }) => {
         if (names === null) this.#bypassDuring(write, catchUp);
@@ -207,9 +229,7 @@ export class Cache implements Disposable {
     return this.#share(slot.read!, { name, caller, changedAt: slot.changedAt });
   }
 
-  /**
-   * True if a write of a key waits to be sent (`waiting/turns.ts`). The feeds don't know of it yet.
-   */
+  /** True if a write of a key waits to be sent (`waiting/turns.ts`). */
   #hasWaitingWrite(name: string): boolean {
     const { prefix, shards } = this.#requests;
     return !shards.turns.isEmpty &&

@@ -1,6 +1,30 @@
 /**
- * Frees the disk space of one replica: drops applied entries from the log, and deletes the rows of
- * compacted versions. Each replica does that by itself, since no client can see the difference.
+ * Frees the disk space of one replica. Each replica does that by itself, since no client can see
+ * the difference. Every few ticks, the group (`group.ts`) calls three methods in this order:
+ *
+ * 1. `dropLog` drops applied entries from the Raft log. `log_retention.ts` says how many stay for
+ *    followers that are behind. A member that gets a snapshot needs all entries after that
+ *    snapshot, so the leader calls `keepLog`, and has the other replicas call it, too, with
+ *    `askToKeepLog`. An unfinished split also keeps entries.
+ * 2. `removeRows` deletes the rows of versions that the leader has compacted. Such a _removal_
+ *    (`compaction.ts`) usually waits until it is worth its cost, and may take many ticks.
+ * 3. `merge` lets the key index, an LSM tree, merge its layers. The versions whose rows are removed
+ *    stay in the key index until a merge drops them.
+ *
+ * While a removal or a merge is under way, the group calls its method in every tick. An idle
+ * (quiescent) group calls only `removeRows` and `merge`.
+ *
+ * The less room the disk has (`../disk/room.ts`), the less these jobs wait. Each row also applies at
+ * the later levels:
+ *
+ * ```text
+ *   limited   After an operator's compaction, the removal begins at once and runs at full speed.
+ *             The key index then drops the removed versions, without waiting for later writes.
+ *   tight     Every removal begins at once and runs at full speed. Pins and holds give way, and
+ *             less of the log stays.
+ *   full      After any compaction, the key index drops the removed versions without waiting.
+ *             The rows and logs that a full backup has pinned are removed, too.
+ * ```
  *
  * @module
  */
@@ -185,8 +209,7 @@ export class Housekeeping {
   merge(): void {
     const { clock, disk, jobs, outputs, store } = this.#options;
     const { merges } = store();
-    // Versions whose rows are removed stay in the key index until a merge drops them. This call
-    // makes the next merges drop them all, once the first such version has waited for the delay.
+    // Makes the next merges drop all removed versions, once the first has waited for the delay.
     merges.purge({ nowMs: clock.wallMs, ms: LIMITS.purgeDelayMs });
     // `consolidate` begins merges that only make reads faster, so it waits for spare time.
     if (outputs.diskRoom().is("full")) this.#reclaim();

@@ -4,8 +4,16 @@
  * tree of all its keys. A check reads all keys from the tree, and compares the sum of their hashes
  * with the sum that the writes have kept.
  *
- * A defect in dkv can strike all replicas alike, and their last checks may be a day old. So a
- * failed replica asks the others, by the regular reports of the nodes (`cluster/load_reports.ts`):
+ * Three things begin a check:
+ *
+ * - `tick` begins the _first check_ of each new store.
+ * - The regular verification of the node's files (`verification.ts`) calls `check`.
+ * - `receive` begins an _answer_: a faster check of a group whose replica on another node has
+ *   failed. A defect in dkv can strike all replicas alike, and their last checks may be a day old,
+ *   so an earlier pass isn't enough.
+ *
+ * Failures and answers travel in the regular reports of the nodes. `cluster/load_reports.ts` calls
+ * `reportTo` for each report that it sends, and `receive` for each report of another node:
  *
  * ```text
  *   node1   "g1 has failed" ──▶ node2, node3
@@ -13,13 +21,22 @@
  *   node3                       checks g1 now ── "g1 has failed" ──▶ node1, which may be repaired
  * ```
  *
- * Unless all running replicas have failed, a failed replica hands its leadership over and sends no
- * snapshot. So the copy for a repair comes from a replica that has passed.
+ * So node1 has a _verdict_ on each other running replica: passed, failed, or still unknown. Other
+ * modules decide by these verdicts what becomes of node1's failed replica:
+ *
+ * ```text
+ *   verdicts                       method          the failed replica
+ *   one has passed                 hasPassedPeer   stops serving clients
+ *   one has passed, none unknown   hasGoodSource   may be repaired, if its group can spare it
+ *   all but a receiver's failed    isBestSource    may send that receiver a snapshot
+ * ```
+ *
+ * Otherwise, a failed replica sends no snapshot, and it also tries to hand its leadership over. So
+ * the copy for a repair comes from a replica that has passed.
  *
  * The checks take 4% of the time of a busy node, and about half the time of a quiet node. They
- * don't cover past revisions, and a failed replica serves clients until another replica has passed.
- * A check never ends while programs add keys in descending order faster than it reads; the alert
- * `DkvVerificationOverdue` then fires.
+ * don't cover past revisions. A check never ends while programs add keys in descending order faster
+ * than it reads; the alert `DkvVerificationOverdue` then fires.
  *
  * @module
  */
@@ -160,6 +177,7 @@ export class KeyChecks {
       });
   }
 
+  /** This node's failures, and the groups that have passed the checks that `host` has asked for. */
   reportTo(host: HostId): CheckReport {
     const answers = [...this.#peers.get(host)?.answers ?? []];
     const passed = answers.filter(([id, { store, hasEnded }]) =>

@@ -7,9 +7,23 @@
  *   pages    the same keys again ─▶ their values from disk      at the pace of the client
  * ```
  *
- * Both passes see the same state. A read that waits between the passes keeps nothing in memory,
- * except that a sorted read keeps its keys. If these keys are too many, the second pass sorts them
- * again, part by part. A read that fits a single step doesn't search the index twice.
+ * A node answers a request with one `RangeReader`, in this order (`service/read_queue.ts`):
+ *
+ * 1. It runs the steps of `select` for each range of the request, and gets a `Selection`.
+ * 2. If the response isn't small and complete after the first step, the node calls `forget`, and
+ *    waits for a slot for large responses. It waits again if `isSortingMany` becomes true.
+ * 3. It iterates over `Selection.pages`, and counts `sortedKeyBytes` in a budget meanwhile.
+ *
+ * Both passes see the same state. The second pass takes its keys from the first source that fits:
+ *
+ * - The metas that `select` has kept, so that a small read doesn't search the index twice. `forget`
+ *   drops them, and so does `select` when it has used up a step. A waiting read thus keeps no
+ *   metas.
+ * - For a read in key order: a second scan of the range (`#scan`).
+ * - For a sorted read: its sorted keys, which stay in memory, and are looked up again (`#look`).
+ * - If these keys exceed `sortBytesMax`: a new sort, part by part (`#sortInParts`).
+ *
+ * `RangeReader.pages` leaves out the first pass, for callers that need neither count nor size.
  *
  * To sort a range of etcd's API by version, revision or value, a node reads the range once for
  * about every 200,000 keys that it returns, and more often if the keys are long. The node's other
@@ -39,7 +53,7 @@ export const PAGE_BYTES = 256 * 1024;
 /** The memory of a string in an array, besides its characters. */
 const STRING_BYTES = 24;
 
-/** What ranges are read from: a view, or the store itself inside a command. */
+/** What ranges are read from: one revision's keys (`view.ts`), or the store inside a command. */
 export interface RangeSource extends
   Pick<
     Mvcc,
