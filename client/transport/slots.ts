@@ -1,11 +1,27 @@
 /**
  * Lets only some calls run at a time, while the others wait in a line (`line.ts`). The client has
- * slots for the calls outside of the pipeline, such as lists and counts, and one slot for each key
- * on which calls take turns (`../waiting/`).
+ * slots for the calls outside of the pipeline, such as lists and counts (`endpoints.ts`), and one
+ * slot for each key on which calls take turns (`../waiting/`).
+ *
+ * A call gets a ticket from `take`, awaits `wait`, and does its work. It may report a success with
+ * `measure`, and must end with `release` in any case. The ticket has these states:
  *
  * ```text
- *   take ─▶ waiting ─▶ served ─▶ release: serve the next
+ *   take ─▶ waiting ──its turn──▶ served ──released, or taken over (see `wait`)──▶ ended
+ *              └────────────────────released, or refused──────────────────────────────▲
  * ```
+ *
+ * A release serves the waiting tickets in order. For each ticket, the first matching rule decides:
+ *
+ * 1. If `max` slots are in use, the ticket goes on waiting.
+ * 2. If the line's rule for overload refuses the call (`#refusalOf`), `wait` throws OVERLOADED.
+ *    That happens only to a call with a `timeoutMs` of its own.
+ * 3. If fewer than `min` slots are in use, the ticket is served.
+ * 4. Otherwise, the ticket is served only if the store is fast enough to answer the calls in flight
+ *    in time (`send_window.ts`). `measure` tells the line that speed.
+ *
+ * A served call _leads_ the line: its progress, such as an answer of the store, restarts the
+ * timeouts of the waiting calls that have the client's default timeout.
  *
  * @module
  */
@@ -42,10 +58,7 @@ export class Slots {
   /** The time that the quickest successful call has taken. */
   #unloadedMs = Infinity;
 
-  /**
-   * There are `max` slots. While the store is slow, fewer are used (`send_window.ts`), but never
-   * fewer than `min`.
-   */
+  /** By default, there is a single slot. */
   constructor(client: LineClient, { min = 1, max = 1 } = {}) {
     this.#client = client;
     // The calls in flight must fit into the time of a first attempt, however long their timeouts
@@ -156,7 +169,6 @@ export class Slots {
     ticket.state = "served";
     ticket.servedMs = nowMs;
     ticket.inFlight = ++this.#line.inFlight;
-    // The progress of this call now restarts the default timeouts of the calls that wait behind it.
     ticket.timeout.lead(this.#line);
     this.#lastServed = ticket;
   }
