@@ -1,16 +1,27 @@
 /**
- * etcd's `Defragment` for one replica: deletes the compacted versions from its rows and its key
- * index (`store/key_index/key_index.ts`), and returns the free pages to the file system. The node
- * goes on serving meanwhile. As for other commits, the thread blocks for syncs only on a tight
- * disk.
+ * etcd's `Defragment` for one replica. The node goes on serving meanwhile. As for other commits,
+ * the thread blocks for syncs only on a tight disk. The work has three phases:
  *
- * SQLite commits into its write-ahead log, and a _checkpoint_ copies that log into the file. A
- * reader of an older state holds the checkpoint up. The log is _frozen_ once the file is about to
- * be replaced or deleted (`../disk/wal.ts`). The log has a _backlog_ while the checkpoints are
- * behind or held up.
+ * 1. `#removeRows` deletes the compacted versions from the rows.
+ * 2. `#merge` drops these versions from the key index (`store/key_index/key_index.ts`).
+ * 3. `#shrink` returns the file's free pages to the file system, until a step returns none.
  *
- * A commit is _overdue_ if the open transaction takes too much memory, or too much space for a full
- * disk. A commit is _postponed_ if it has failed for lack of space (`../disk/commits.ts`).
+ * Each phase repeats a short step, and lets other work run at each `yield`
+ * (`../disk/disk_steps.ts`). A phase that meets an obstacle gives up without an error, and the next
+ * phase begins.
+ *
+ * SQLite commits into its write-ahead log, and a _checkpoint_ copies that log into the file. These
+ * states of the commits (`../disk/commits.ts`) and of the log (`../disk/wal.ts`) steer the phases:
+ *
+ * - _Overdue:_ the open transaction takes too much memory, or too much space for a full disk.
+ *   Phases 1 and 2 commit before they go on.
+ * - _Postponed:_ the commit has failed for lack of space. Phases 1 and 2 give up if that happens to
+ *   the commit that they need.
+ * - _Held up_ or _pinned:_ a reader of an older state keeps a checkpoint from copying the log.
+ *   While that affects much of the log, phase 3 moves no pages, except on a tight or full disk.
+ * - _Backlog:_ the checkpoints are behind or held up. Phase 2 tries to empty the log, and gives up
+ *   if a reader or a full disk makes the backlog stay.
+ * - _Frozen:_ the file is about to be replaced or deleted. All phases give up.
  *
  * @module
  */
@@ -95,9 +106,9 @@ class Defragmentation {
   }
 
   /**
-   * Runs `step` until it returns false. It waits while the replica is in the middle of a log entry,
-   * because no commit is possible then. It gives up if the disk is full meanwhile, because the
-   * entry may be waiting for space, and if the file is about to be replaced or deleted.
+   * Runs one phase: `step`, until it returns false. It waits while the replica is in the middle of
+   * a log entry, because no commit is possible then. It gives up if the disk is full meanwhile,
+   * because the entry may be waiting for space.
    */
   *#repeat(step: () => DiskSteps<boolean>): DiskSteps {
     const disk = this.#disk;
@@ -121,7 +132,6 @@ class Defragmentation {
       return mergeInBackground(this.#replica.merges, this.#disk);
     }
     yield* this.#returnSpace();
-    // Give up if the commit has failed, or if a reader or a full disk makes the backlog stay.
     const isStuck = this.#isWalHeldUp || this.#disk.full;
     return !commits.isPostponed && !(isStuck && commits.hasWalBacklog);
   }
