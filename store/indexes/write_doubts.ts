@@ -1,12 +1,17 @@
 /**
- * Handles the doubts (`doubts.ts`) of a write, for `upkeep.ts`: a changed record gets the doubt of
- * its new version, and a write that relies on a unique index is refused while its client has
- * doubtful records to check.
+ * Handles the doubts (`doubts.ts`) of a write. `upkeep.ts` calls this module for two purposes:
+ *
+ * - `areChecked` decides whether a write may rely on a unique index. If the write's client has
+ *   doubtful records to check, the write is refused with INDEX_UNCHECKED.
+ * - `change` replaces the doubt of a record that a write has changed.
  *
  * A client _checks_ a record by reading it with its schema and upgrades, to see that the result has
  * the index entries that the store has. The write says what its client has checked, and the index's
- * _mark_ says up to which revision some client has checked the older versions (`index_check.ts`).
- * The _kind_ of a record is a text with its version and its gaps.
+ * _mark_ says up to which revision some client has checked the older versions. From both,
+ * `CheckedRecords` (`index_check.ts`) tells whether a doubt is checked.
+ *
+ * Each doubt is a key of the store. These keys sort by _kind_, a text with the record's version and
+ * gaps, and then by revision. So the checked doubts come first in each kind.
  *
  * @module
  */
@@ -25,7 +30,7 @@ import type { FoundIndex } from "./inheritance.ts";
 import { markKeyOf } from "./layout.ts";
 
 /** Beyond this number of tenants, an index forgets which tenants have no doubts. */
-const SURE_TENANTS_MAX = 1000;
+const DOUBT_FREE_TENANTS_MAX = 1000;
 
 /** What {@linkcode WriteDoubts} needs from the store. */
 export interface WriteDoubtsNeeds {
@@ -50,10 +55,12 @@ interface KindChange {
 export class WriteDoubts {
   readonly #store: WriteDoubtsNeeds;
   /**
-   * The tenants without doubts in each index, with "" for an index without tenants. It saves each
-   * write a search. All other code that adds doubts also makes a new object for the definition.
+   * For each definition of an index, the tenants that are known to have no doubts, with "" for an
+   * index without tenants. It saves each write a search. `change` removes a tenant that gets a
+   * doubt. All other code that adds doubts makes a new object for the definition, and that object
+   * has no tenants here.
    */
-  readonly #sure = new WeakMap<StoredIndex, Set<Key>>();
+  readonly #doubtFreeTenants = new WeakMap<StoredIndex, Set<Key>>();
 
   constructor(store: WriteDoubtsNeeds) {
     this.#store = store;
@@ -70,22 +77,28 @@ export class WriteDoubts {
     if (kind === null) return;
     const version = { key, modRevision: revision };
     writer.addEntry(doubtKeyOf(index, kind, version), revision);
-    this.#sure.get(definitions.withId(index.id)!)
+    this.#doubtFreeTenants.get(definitions.withId(index.id)!)
       ?.delete(index.tenantPrefix ?? "");
   }
 
-  /** False if the client of a write may have records of a ready index left to check. */
+  /**
+   * False if the client of a write may have records of a ready index left to check.
+   *
+   * It looks at the first doubt. If that doubt is checked, it jumps over all checked doubts of that
+   * kind, and so reaches an unchecked doubt, the next kind, or the end. Only the end gives true. To
+   * bound the work of a write, more than `KINDS_PASSED_MAX` kinds count as unchecked.
+   */
   areChecked(found: FoundIndex, check: IndexCheck): boolean {
     // If the client has more upgrades than the index tracks, a record can be doubtful for that
     // client without having a doubt, so the search below would prove nothing.
     if (!tracksAll(found, check.upgrades)) return false;
     const { mvcc, definitions, state } = this.#store;
     const tenant = found.tenantPrefix ?? "";
-    const sure = this.#sure.getOrInsertComputed(
+    const doubtFree = this.#doubtFreeTenants.getOrInsertComputed(
       definitions.withId(found.id)!,
       () => new Set(),
     );
-    if (sure.has(tenant)) return true;
+    if (doubtFree.has(tenant)) return true;
     const checked = new CheckedRecords(found, check, {
       revision: mvcc.revision,
       restoreRevision: state.restore?.revision ?? 0,
@@ -96,12 +109,9 @@ export class WriteDoubts {
     });
     let doubt = this.#firstIn(checked.range);
     if (doubt === null) {
-      if (sure.size === SURE_TENANTS_MAX) sure.clear();
-      sure.add(tenant);
+      if (doubtFree.size === DOUBT_FREE_TENANTS_MAX) doubtFree.clear();
+      doubtFree.add(tenant);
     }
-    // The doubts sort by kind, and then by revision. So each round jumps over all checked doubts of
-    // one kind, and reaches either an unchecked doubt or the next kind. To bound the work of a
-    // write, too many kinds count as unchecked.
     for (let passed = 0; doubt !== null; passed++) {
       const rest = checked.rangeAfterChecked(doubt);
       if (rest === null || passed === KINDS_PASSED_MAX) return false;

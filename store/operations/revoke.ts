@@ -1,7 +1,16 @@
 /**
- * `revoke` ends a lease, and deletes its keys: in one revision if they fit into a transaction.
- * Otherwise, the client's node holds the result until the last key is gone
- * (`cluster/group/held_writes.ts`).
+ * The command `revoke` ends a lease, and deletes its keys (`../deletes/expiry.ts`).
+ *
+ * If the keys fit into one transaction, the command deletes them all in one revision. Otherwise:
+ *
+ * 1. The command deletes at most one batch of the keys, and marks the lease as _ending_, which
+ *    `leases.causeOfEnd` then reports. The store deletes the remaining keys in later log entries.
+ * 2. The command returns its result nevertheless. `deleted` includes the keys that are still left.
+ * 3. The client's node holds that result until the last key is gone, so that a read after the
+ *    revoke finds none of the keys (`cluster/group/proposals.ts`).
+ *
+ * The revoke of a lease that is ending already, after its expiry or an earlier revoke, skips the
+ * first of these steps.
  *
  * @module
  */
@@ -33,7 +42,6 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
     }
     const deleted = leases.countKeys(lease) -
       (yield* countForeign(lease, store));
-    // An earlier revoke or the expiry may have begun to end the lease, and left keys to delete.
     if (leases.causeOfEnd(lease) === null) {
       const work = yield* expiry.endLease(lease, "revoked");
       // The work counts for the limit of the log entry, but can't get the revoke refused.
@@ -45,8 +53,10 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
 
 /**
  * Counts the lease's keys that a split has given to another shard. `deleted` leaves these keys out.
- * A lease with a `position` is bound to one shard key. Only a lease from the backup of an old
- * release can have keys in several shards.
+ *
+ * A lease is normally bound to one shard key, so that no split separates its keys. Its `position`
+ * is a number from the hash of that shard key. Only a lease from the backup of an old release can
+ * have keys in several shards, and such a lease has no `position`.
  */
 function* countForeign(lease: bigint, store: StoreParts): Steps<number> {
   const { leases, ownership: { currentFilter: isOwned }, keys, limits } = store;

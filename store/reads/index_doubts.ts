@@ -1,19 +1,26 @@
 /**
  * Finds the doubtful records of an index (`store/indexes/doubts.ts`) that the client of a query has
  * still to check, for `index_query.ts` and `scan.ts`. A client _checks_ a record by reading it with
- * its schema and upgrades, to see that the result has the index entries that the store has. A query
- * only learns whether such records remain (`mayFindAny`). The client then lists them (`page`).
+ * its schema and upgrades, to see that the result has the index entries that the store has.
  *
- * The index _tracks_ its doubtful records with one key for each, the doubt. These keys sort by
- * _kind_, a text with the record's version and gaps, and then by revision. So the checked records
- * come first in each kind, and a search jumps over them. The request says what its client has
- * checked, and the index's _mark_ says up to which revision some client has checked the older
- * versions (`store/indexes/index_check.ts`).
+ * 1. A query says what its client has checked, and learns whether records remain (`mayFindAny`).
+ * 2. If so, the client lists these records (`page`), and checks them.
+ * 3. Its later queries name the revision of that check.
  *
- * An index may lack doubts: at a past revision, while it is adding them, or if only clients that
- * can't write have the newest upgrade of the schema, because only a write makes an index track an
- * upgrade. The store then treats every record that has changed since the client's last check as
- * doubtful. That is as safe, but the first check reads all records.
+ * `CheckedRecords` (`store/indexes/index_check.ts`) tells up to which revision the records of each
+ * _kind_, a text with a record's version and gaps, need no check. It also uses the index's _mark_,
+ * which says up to which revision some client has checked the older versions.
+ *
+ * Both `mayFindAny` and `page` search in one of two ways:
+ *
+ * - **By doubts,** if the index _tracks_ every record that is doubtful for this client: it has one
+ *   key for each, the doubt. These keys sort by kind, and then by revision. So the checked records
+ *   come first in each kind, and the search jumps over them.
+ * - **By changes,** if the index may lack doubts: at a past revision, while it is adding them, or
+ *   if only clients that can't write have the newest upgrade of the schema, because only a write
+ *   makes an index track an upgrade. `mayFindAny` then takes every record that has changed since
+ *   the client's last check for doubtful, and `page` reads each such record to learn its kind. That
+ *   is as safe, but the first check reads all records.
  *
  * @module
  */
@@ -60,7 +67,10 @@ export interface DoubtSource extends Pick<RangeSource, "scan" | "values"> {
 
 /** A record that a search has looked at. */
 interface Candidate {
-  /** Where a search begins that finds this record first. */
+  /**
+   * Where a search begins that finds this record first: the key of the doubt, or of the record in a
+   * search by changes, without the prefix that all these keys share.
+   */
   readonly cursor: string;
   /** Null if the record needs no check. */
   readonly unchecked: { record: KeyVersion; kind: string } | null;
@@ -122,7 +132,10 @@ export class DoubtSearch {
     return !(yield* this.#visitDoubts(isChecked, { from: "", expected: 1 }));
   }
 
-  /** One page of the records to check. A page can be empty although more records follow. */
+  /**
+   * One page of the records to check. Candidates that need no check count for the limits of a page,
+   * too, so a page can be empty although more records follow.
+   */
   *page(
     { cursor: from, limit }: Pick<QueryRequest, "cursor" | "limit">,
   ): Steps<{ records: KeyVersion[]; doubts: Doubts }> {
@@ -164,7 +177,7 @@ export class DoubtSearch {
   }
 
   /**
-   * Walks the doubts. Of the checked records of each kind, only the first is a candidate.
+   * The search by doubts. Of the checked records of each kind, only the first is a candidate.
    * `expected` is how many doubts the visitor will probably take, which sizes the first read.
    */
   *#visitDoubts(
@@ -196,7 +209,7 @@ export class DoubtSearch {
     return record ? { record, kind } : null;
   }
 
-  /** Reads each changed record, to learn its kind. */
+  /** The search by changes. */
   *#visitRecords(visit: Visitor, from: string): Steps<boolean> {
     const source = this.#source, checked = this.#checked, meter = this.#meter;
     // Compute the kinds as if the index tracked all upgrades that the client has.

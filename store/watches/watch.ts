@@ -1,34 +1,36 @@
 /**
- * Delivers the changes of one replica's keys to watchers. `cluster/group/applier.ts` publishes the
- * changes, and the _consumer_ of a watch, usually the handler of a client's call, takes them. A
- * "live" watcher gets each change when it is applied. A "late" watcher is behind, and reads pages
- * of past changes from the history until it has caught up.
+ * Delivers the changes of one replica's keys to watchers. The _consumer_ of a watch, usually the
+ * handler of a client's call, registers with `add`, and takes the changes in the callbacks of its
+ * `WatchOptions`. A watcher is live or late until it ends:
+ *
+ * - A _live_ watcher gets each change when it is applied: `cluster/group/applier.ts` calls
+ *   `publish` after each log entry, and after each step of a large entry.
+ * - A _late_ watcher is behind. Each Ready cycle starts `deliverHistory`, which reads pages of past
+ *   changes for it (`changed_rows.ts` finds them) until it has caught up.
  *
  * ```text
- *              add, from now on or later
- *                    │
- *                    ▼
- *                  live ──publish: new changes───────────▶ deliver
- *                  │  ▲
- *    consumer full │  │ caught up
- *                  ▼  │
- *   add, past ──▶  late ──deliverHistory: past changes───▶ deliver
- *                    │
- *                    │ history compacted
- *                    ▼
- *                 canceled
+ *   add, from now on or later ──▶ live ──▶ ended
+ *                                 │  ▲       ▲
+ *                    falls behind │  │ caught up
+ *                                 ▼  │       │
+ *   add, from a past revision ──▶ late ──────┘
  * ```
  *
  * Starting at its first revision, a watcher gets every matching change exactly once and in order,
  * and all changes of a revision together, unless they are too many for a page of history: then they
- * come in parts. If that becomes impossible, the watch is canceled with an error. Nothing is
- * buffered here: when a slow consumer has room again, it gets the changes that it missed from
- * history.
+ * come in parts. If that becomes impossible, the watch is canceled with an error.
  *
- * When its shard splits, a watcher becomes late for good. It gets the changes up to the split, and
- * is then canceled with WRONG_SHARD, so that its client continues in both new shards.
+ * Nothing is buffered for a watcher. Whenever `publish` can't serve a live watcher, the watcher
+ * falls behind, and gets the changes from the history instead. That happens if:
  *
- * `changed_rows.ts` finds the changes for late watchers.
+ * - its consumer has no room, or it must `skip` changes that an earlier watch has delivered;
+ * - the changes take too many bytes or deliveries, or their previous entries take too long to read;
+ * - a large command has changed too much to keep in memory until its end (`UnkeptChanges`);
+ * - a snapshot has skipped the changes (`replaceStore`);
+ * - its shard splits. The watcher then stays late. It gets the changes up to the split, and is
+ *   canceled with WRONG_SHARD, so that its client continues in both new shards.
+ *
+ * A watch ends when its consumer stops it, or with an error: see `WatchOptions.cancel`.
  *
  * @module
  */
@@ -470,8 +472,7 @@ export class Watchers {
         const { options } = watcher;
         const full = options.withPrevious ? withPrevious(matching) : matching;
         const own = full && options.keysOnly ? full.map(withoutValues) : full;
-        // A watcher with `skip` must read from the history, because only that path can leave out
-        // the changes that an earlier watch has delivered.
+        // Only a read of the history can leave out the changes that `skip` counts.
         const isWhole = watcher.skip === 0 && own !== null && fits(own);
         if (isWhole && options.deliver(own, through)) continue;
         this.#makeLate(watcher, matching[0]!.modRevision);
@@ -517,8 +518,16 @@ export class Watchers {
   }
 
   /**
-   * Delivers a page of history to late watchers that have room. Call it whenever there are late
-   * ones. Returns true if there is more to deliver right away.
+   * Gives the late watchers one turn each, as far as the limits of one call allow. Call it whenever
+   * there are late watchers. Returns true if there is more to deliver right away.
+   *
+   * A watcher's turn has these stages:
+   *
+   * 1. If the watcher has all changes before a split, it ends.
+   * 2. If its next revision is compacted, it makes a step of a `CompactedSearch`, or ends (see
+   *    `#endIfCompacted`). Only a complete search that has found no lost change lets it go on.
+   * 3. If its consumer has no room, it waits for a later call.
+   * 4. Otherwise, it gets one page of history.
    */
   deliverHistory(): boolean {
     let pages = 0;
