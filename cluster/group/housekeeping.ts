@@ -14,8 +14,8 @@
  * While a removal or a merge is under way, the group calls its method in every tick. An idle
  * (quiescent) group calls only `removeRows` and `merge`.
  *
- * The less room the disk has (`../disk/room.ts`), the less these jobs wait. Each row also applies at
- * the later levels:
+ * The less room the disk has (`../disk/room.ts`), the less these jobs wait. Each row also applies
+ * at the later levels:
  *
  * ```text
  *   limited   After an operator's compaction, the removal begins at once and runs at full speed.
