@@ -1,11 +1,27 @@
 /**
  * The disk work of a node that no client waits for: commits of the SQLite files, releasing the
  * journal, and noticing when the disk becomes full or has space again.
- * `cluster/disk/room.ts` says what the node does as the free space shrinks.
+ * The disk's room has ordered levels: `ample`, `limited`, `tight`, `full`, and three worse levels.
+ * `cluster/disk/room.ts` has their thresholds, `ROOM_BYTES`, and says what the node does at each.
  *
- * Each commit is a job of the scheduler. The commits of shards with equal load are all
- * due at once. Run in a row, they would block the node for so long that its groups would elect
- * other leaders.
+ * The node calls `tick`, which does this in order:
+ *
+ * 1. It measures the free space: every `SPACE_RETRY_TICKS`, and on each tick while `mayFill`.
+ * 2. Now and then, it asks the groups with old records in the journal to give those records up.
+ * 3. If the replicas together have too many uncommitted changes, it makes their larger commits due.
+ * 4. It schedules the commits that are due. On a full disk, it regularly schedules all commits.
+ * 5. Unless the disk is full, it lets `FileShrinker` return free pages to the file system.
+ *
+ * Each measurement (`#checkSpace`) also decides whether the disk is full:
+ *
+ * - The disk becomes full at once if `#spareBytes` is below `ROOM_BYTES.full`, if the storage of a
+ *   replica reports a full disk, or if a replica can't be opened for lack of space.
+ * - The disk recovers when none of these reasons has held for `RECOVERY_TICKS`. While the disk is
+ *   full, `#spareBytes` has a higher threshold: `ROOM_BYTES.recovered`, or `#settledBytes` plus
+ *   `GAINED_BYTES` if that sum is lower.
+ *
+ * Each commit is a job of the scheduler. The commits of shards with equal load are all due at once.
+ * Run in a row, they would block the node for so long that its groups would elect other leaders.
  *
  * @module
  */
@@ -46,10 +62,7 @@ const SPACE_RETRY_TICKS = 10;
  * leading. Otherwise, leadership would move back and forth if the disk recovered only briefly.
  */
 const FILLING_TICKS = 600;
-/**
- * A full disk accepts writes again once its free space reaches `ROOM_BYTES.recovered`, or is this
- * much larger than it was `SETTLE_TICKS` after the disk became full.
- */
+/** A full disk can recover with this much more space than it had after `SETTLE_TICKS`. */
 const GAINED_BYTES = 8 * MIB;
 /**
  * A full disk must have had room for this long before it accepts writes again. Space also comes
@@ -68,9 +81,9 @@ const SETTLE_TICKS = 60;
  */
 const UNCOMMITTED_PART = 1 / 64;
 /**
- * On a tight disk, they may only have this size. If another program takes the free space, their
- * commits come out of the reserve, and must leave its room for deletes. With many groups, none of
- * which is due for a commit by itself, they would otherwise take all of that room.
+ * The limit for the uncommitted changes on a tight disk. If another program takes the free space,
+ * their commits come out of the reserve, and must leave its room for deletes. With many groups,
+ * none of which is due for a commit by itself, the changes would otherwise take all of that room.
  */
 const TIGHT_UNCOMMITTED_BYTES = 2 * MIB;
 
@@ -111,7 +124,7 @@ export class DiskMaintenance {
   /** The space that would be free after these commits if the whole reserve were released. */
   #lastResortBytes = Infinity;
   #isFull = false;
-  /** The room that the full disk had when no more space came free by itself; at least 0. */
+  /** `#spareBytes`, but at least 0, as measured until `SETTLE_TICKS` after the disk became full. */
   #settledBytes = 0;
   /** When the disk last lacked the room to accept writes. */
   #lackTick = -Infinity;
