@@ -1,8 +1,20 @@
 /**
- * `split` gives the upper part of a shard's range to a new shard, and `trimShard` deletes a part of
- * what a shard no longer owns. `store/splits/` does the work of both. No client sends these
- * commands: the shard's leader proposes them (`cluster/split/splits.ts`,
- * `cluster/group/trim_steps.ts`).
+ * The two commands by which a shard splits. No client sends them: the shard's leader proposes them.
+ * `store/splits/` does the work of both.
+ *
+ * 1. `split` gives the upper part of the shard's range to the child (`cluster/split/splits.ts`). It
+ *    deletes nothing: the child begins as a copy of the parent after the whole log entry.
+ * 2. Both successors now hold foreign state. Their leaders propose one `trimShard` after the other
+ *    (`cluster/group/trim_steps.ts`), each of which deletes a part of that state.
+ *
+ * Either command may have no effect, and still has the result "done":
+ *
+ * - `split`, if the split has happened already. A new leader may propose it again.
+ * - `trimShard`, if the shard has split again since the proposal. The command carries the shard's
+ *   `shardsMin`, which is how many shards a client must know to use this shard. Each split of the
+ *   shard raises that number, so another value reveals a later split.
+ * - `trimShard`, while a restore loads the shard. A backup may contain foreign state, so the end of
+ *   the restore begins the trimming anew.
  *
  * @module
  */
@@ -16,9 +28,8 @@ export const SPLIT: CommandDefinition<Split, "done"> = {
   footprint: () => ({ type: "administer", action: "split a shard" }),
 
   apply(split, { store: { splitting, queues } }) {
-    // The split itself happens at the end of the log entry. `request` returns false if the split
-    // has happened already, because a new leader may propose it again. Both successors get each
-    // declared queue, and without the reset, both would report its counts of past messages.
+    // `request` notes the split for the end of the log entry, or returns false. Both successors get
+    // each declared queue, and without the reset, both would report its counts of past messages.
     if (splitting.request(split)) queues.resetDeclaredTotals();
     return { type: "done" };
   },
@@ -30,9 +41,6 @@ export const TRIM_SHARD: CommandDefinition<TrimShard, "done"> = {
   footprint: () => ({ type: "administer", action: "split a shard" }),
 
   *apply({ shardsMin }, { store: { trimming, restore } }) {
-    // `shardsMin` is how many shards a client must know to use this shard. Each split of the shard
-    // raises that number, so `advance` can ignore a step that was proposed before the latest split.
-    // The end of a restore begins the trimming anew.
     if (!restore.isLoading) yield* trimming.advance(shardsMin);
     return { type: "done" };
   },
