@@ -3,12 +3,22 @@
  * disk that make up the key index. A branch is a sorted page (`sorted_page.ts`) with one key for
  * each child, the child's _fence_. A child has the keys from its fence to the next fence.
  *
- * The leaves have _items_: keys with their versions. With each child, a branch stores a summary of
- * the items below that child (`layer.ts`), so that counts and iterators needn't read these items:
+ * A run has the changes of one period. Its leaves have one _item_ for each key that has changed:
+ * the key's versions from that period, and whether the key existed before. With each child, a
+ * branch stores a _summary_ of the items below that child (`layer.ts`): the `revision` of their
+ * newest version, and two sums, to which each item contributes as follows:
  *
- * - `revision`: the revision of their newest version.
- * - `addedKeys`: how many keys they create, less how many keys of older runs they delete.
- * - `effectiveItems`: how many of their keys exist before or after the changes of this run.
+ * ```text
+ *   the key exists                    addedKeys   effectiveItems
+ *   only after the period                +1            1
+ *   only before the period               -1            1
+ *   before and after                      0            1
+ *   neither before nor after              0            0
+ * ```
+ *
+ * A count of keys takes `addedKeys` instead of reading a child that lies wholly within its range. A
+ * child without effective items has no effect on the present, so an iterator can skip that child,
+ * unless the iterator also reads the changes of the child's `revision` or of earlier revisions.
  *
  * @module
  */
@@ -24,7 +34,8 @@ import { PageBuilder } from "./sorted_page.ts";
 export const SEGMENT_HEIGHT = 1;
 /**
  * Each segment has two Bloom filters, of its keys and of their prefixes, in pages of their own. The
- * numbers of these pages are this far above the number of the segment's page.
+ * numbers of these pages are this far above the number of the segment's page, because
+ * `segment_writer.ts` adds the filters right after the segment.
  */
 export const FILTER_OFFSETS = { keys: 1, prefixes: 2 } as const;
 
@@ -48,7 +59,7 @@ export function readChild(reader: ByteReader): Child {
   return { page, height, revision, effectiveItems, addedKeys };
 }
 
-/** Adds a branch with at least one child to a batch. */
+/** Adds a branch with at least one child to a batch. Returns what its parent stores about it. */
 export function writeBranch(
   batch: PageBatch,
   children: readonly FencedChild[],

@@ -1,6 +1,14 @@
 /**
  * The leases and TTLs of a store, as one caller may see them. Leases have no history, so the view
- * shows their newest state.
+ * shows their newest state. Only the keys of a lease can be read at a revision, because each
+ * version of a key names its lease.
+ *
+ * A key with a TTL has its deadline in place of a lease id (`proto/formats/deadline.ts`), and a
+ * client may ask about that id as about any lease. The view then presents the TTL as a lease that
+ * has no keys.
+ *
+ * `cluster/group/views.ts` creates the view. `withKeys` and `ids` check that the caller may read
+ * the keys of the leases. The other methods check no permissions, and leave that to the service.
  *
  * @module
  */
@@ -118,7 +126,6 @@ export class LeaseView {
     // A paused command may be ending the lease.
     while (this.#source().isPaused) yield;
     const info = this.get(lease);
-    // A TTL only looks like a lease, and has no list of keys.
     if (isDeadline(lease)) {
       return {
         ...info,
@@ -192,7 +199,10 @@ export class LeaseView {
     this.#options.permissions.check({ type: "readLeased", keys });
   }
 
-  /** Returns a function that reads the keys of a lease at a revision, one page per step. */
+  /**
+   * Returns a function that reads the keys of a lease at a revision, one page per step. With the
+   * revision Infinity, each page has the keys that are attached when that page is read.
+   */
   #pagesOf(lease: bigint, revision: number): () => Generator<LeasedPage> {
     const source = this.#source;
     // A lease from an old backup may have keys of several shard keys, and so of another shard.
