@@ -12,18 +12,28 @@
  * same shard key. With other keys, it fails, even if they happen to be in the same shard. So a
  * program doesn't depend on the number of shards.
  *
- * A shard that has split answers WRONG_SHARD. The client then learns the new layout from the status
- * of the nodes, and repeats the call: `rerouting.ts` does that for the operations of pipelines,
- * and `Shards.#follow` for all single calls. A stream goes on in its `Shards.successors`.
+ * In a sharded database, a call carries the _name_ of its shard: the shard's `number`, how many
+ * shards the client knows (`known`), and how many the database was created with (`base`). By that
+ * name, a shard sees whether the client has missed one of its splits
+ * (`proto/formats/shard_layout.ts`). The client then catches up in three steps:
+ *
+ * 1. The shard answers WRONG_SHARD.
+ * 2. The client asks the nodes for their status until `layout` has the split. The shard's old name
+ *    is now _outdated_.
+ * 3. `rerouting.ts` waits until the pipelines with outdated names have answered all that was sent.
+ *    Only then does `#routed`, the layout for new operations, become `layout`. Otherwise, a new
+ *    call could overtake an earlier call on the same key.
+ *
+ * | Kind of call            | Finds its shard with | After WRONG_SHARD                           |
+ * | ----------------------- | -------------------- | ------------------------------------------- |
+ * | operation of a pipeline | `at`                 | `rerouting.ts` sends it again, after step 3 |
+ * | call for one shard key  | `ownerOf`            | `#follow` repeats it, after step 2          |
+ * | call in several shards  | `all`, for `across`  | `#follow` repeats it, after step 2          |
+ * | stream, such as a watch | `at`, `all`, `named` | its caller goes on in the `successors`      |
  *
  * A client with the option `lazy` doesn't wait for a node when it connects. It must be told the
  * number of shards, because `prefix`, `watch` and the order of calls need the shard of a key at
  * once.
- *
- * In a sharded database, a call carries the _name_ of its shard: the shard's `number`, how many
- * shards the client knows (`known`), and how many the database was created with (`base`). By that
- * name, a shard sees whether the client has missed one of its splits
- * (`proto/formats/shard_layout.ts`).
  *
  * @module
  */

@@ -4,20 +4,30 @@
  *
  * A shard's _share_ (`shard_share.ts`) has the credits of that shard, and knows whether the shard
  * has a backlog of jobs, or is _silent_ because it doesn't answer. The option `prefetch` lets the
- * listener hold further messages beyond its `concurrency`. A share _publishes_ its credits to its
- * shard as a _capacity_: the number of jobs that the shard may hand out to the listener.
+ * listener hold further messages beyond its `concurrency`. An ordinary job goes this way:
+ *
+ * 1. The listener (`queue_listener.ts`) calls `openStream` for a session. `#divide` gives each
+ *    share its credits, which the share _publishes_ to its shard as a _capacity_: the number of
+ *    jobs that the shard may hand out to the listener.
+ * 2. The shard hands out a job, which the session puts into its list `waiting`.
+ * 3. The response causes a `dispatch`, the base class's name for a call of `startJobs`. The job
+ *    starts, and takes a credit until its run ends.
+ * 4. At the end of an iteration of the event loop with a dispatch, the pool divides the credits
+ *    anew (`#settleSoon`).
  *
  * Without `prefetch`, the pool divides its credits among the shards (`credits.ts`). It never waits
  * for a shard to give up a credit, because that shard may be down. If a job then arrives without a
  * free handler, the pool gives the job back at once. With `prefetch`, each shard has all credits.
  *
- * A job _waits for the store_ while it is _stalled_, because a call of its handler has had no
- * answer for a second, or while it is _refused_: its handler has failed through no fault of its
- * own, as when the store has refused one of its calls, and will run again. Such a job has no
- * credit, so one tenant's trouble doesn't stop the other tenants (`job_state.ts`). When a stalled
- * job gets its answer, the job goes on at once, even above `concurrency`. If it waited for a
- * credit, the jobs with all credits could wait for ever for a lock or a connection that the stalled
- * job holds.
+ * A job that _waits for the store_ has no credit, so one tenant's trouble doesn't stop the other
+ * tenants. It is in one of two states (`job_state.ts`):
+ *
+ * - _Stalled:_ a call of its handler has had no answer for a second, as the pool's own timer
+ *   notices. With the answer, the job runs on at once, even above `concurrency`. If it waited for a
+ *   credit, the jobs with all credits could wait for ever for a lock or a connection that the
+ *   stalled job holds.
+ * - _Refused:_ its handler has failed through no fault of its own, as when the store has refused
+ *   one of its calls. After a pause, the job waits in its session's list `retries` for a new run.
  *
  * While the listener has jobs of a shard that wait for the store, that shard passes over each
  * tenant of which the listener holds `concurrency` jobs (`shard_share.ts`).
@@ -56,6 +66,7 @@ export class SharedPool extends HandlerPool {
   readonly #suspects = new SuspectGate(this.dispatch);
   /** The jobs whose contexts have open calls, with the ticks since their last answer. */
   readonly #calling = new Map<HeldJob, number>();
+  /** Numbers the starts of jobs. A session's `turn` is the number of its last start. */
   #starts = 0;
   /** True if the job that started last had been refused before. */
   #hasRetried = false;
@@ -117,12 +128,23 @@ export class SharedPool extends HandlerPool {
 
   // ---------------------------------------------------------------- starting jobs
 
+  /**
+   * Starts jobs while fewer than `concurrency` run. For each job, these rules apply in order:
+   *
+   * 1. Only the sessions that pass `#mayStart` are considered.
+   * 2. If `#credits` or more jobs run, only a refused job may start. Otherwise, refused jobs and
+   *    new jobs alternate (`#nextLine`).
+   * 3. Among the sessions with that kind of job, `#firstLine` chooses.
+   * 4. If handlers have blocked the event loop too long, `claimTurn` postpones the dispatch.
+   * 5. A new job goes back to the store if its tenant could stall too many jobs.
+   * 6. The dispatch ends if the job must wait because of a _suspect_, a message that may crash the
+   *    program and therefore runs alone (`suspect_gate.ts`).
+   */
   protected override startJobs(): void {
     this.#settleSoon();
     while (this.totals.running < this.concurrency) {
       const nowMs = performance.now();
       const line = this.#nextLine(nowMs);
-      // `claimTurn` refuses if handlers have blocked the event loop too long, and dispatches later.
       if (line === undefined || !claimTurn(nowMs, this.dispatch)) return;
       const held = line[0]!;
       const { session } = held;
