@@ -2,24 +2,35 @@
  * Gives this node the file of each new shard (_child_) of which it is a first member (_founder_).
  *
  * A replica of the shard that splits (_parent_) applies nothing after the split entry until its
- * node has the child's file, and has added the child to its list of replicas. So a crash at any
- * moment finds either that file, or a parent from which the node can make the file again.
+ * node has the child's file, and has durably added the child to its list of replicas. The child is
+ * then _listed_, or _created_. So a crash at any moment finds either that file, or a parent from
+ * which the node can make the file again.
  *
- * A founder whose parent can't supply the file, for example because a snapshot has taken the parent
- * past the split entry, starts an empty child instead, which gets a snapshot from the child's
- * leader. A founder also starts empty if its copy has failed, as on a full disk, and a majority has
- * the child already.
+ * `splits.ts` lists the steps of a whole split. On one founder, this ordinarily happens:
  *
- * A _standby_ is a copy of the parent's file that follows the parent's log (`standby.ts`). At the
- * split entry, the node _adopts_ the standby: it becomes the child's file. A `Handover` is the
- * parent's record of the child that its replicas must create. `splits.ts` drives this module, and
- * lists the steps of a split.
+ * 1. The catalogue begins the split. From now on, the child is _placed_ on this node, although the
+ *    child gets its _placement_, its own record in the catalogue, only in step 5.
+ * 2. `splits.ts` calls `prepare`, which starts a _standby_: a copy of the parent's file
+ *    (`standby.ts`). On each tick, `advance` lets the standby follow the parent's log.
+ * 3. The parent applies the split entry, which leaves a `Handover` in its store: the record of the
+ *    child to create. The parent asks `hasChild`, gets false, and waits in `#stopped`.
+ * 4. Once the standby has reached the split entry too, `advance` queues `#complete`, which _adopts_
+ *    the standby as the child's file, and lists the child. The next `advance` wakes the parent.
+ * 5. The parent's leader reports COMMIT to the catalogue, at any time after its own step 3. With
+ *    the placement, `../replicas/replicas.ts` opens the child, and calls `takeLoader`. If the file
+ *    isn't there yet, `isAwaited` keeps the node from creating an empty child.
  *
- * A replica is _placed_ if the catalogue has it on this node, even while it is moving away. A child
- * is placed from the beginning of its split, but gets its _placement_, its own record in the
- * catalogue, only with the step COMMIT, after the split entry. A replica is _created_, or _listed_,
- * once the node has durably added it to the list of replicas. A standby is _lost_ if it can't
- * follow its parent any more, as when a snapshot has replaced the parent's store.
+ * A founder leaves this path in these cases:
+ *
+ * - The standby is _lost_: it can't follow its parent any more, as when a snapshot has replaced the
+ *   parent's store. `advance` discards the standby, so that `prepare` can start another.
+ * - The standby has _failed_, as on a full disk. Before the split is decided, `splits.ts` aborts
+ *   the split. Afterwards, `prepare` tries again after `RETRY_TICKS`. Once a majority has the
+ *   child, a node with a failed standby gives up (`#forgone`), unless it is the only founder.
+ * - The parent can't supply the file, as when a snapshot has taken the parent past the split entry.
+ *
+ * A founder that has given up, or whose parent can't supply the file, starts an empty child, which
+ * gets a snapshot from the child's leader.
  *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
@@ -230,7 +241,10 @@ export class ChildFiles {
     return list.created.has(group) || !this.#ownFounder(group, founders);
   }
 
-  /** This node's replica of a child, if that replica is one of the founders. */
+  /**
+   * This node's replica of a child, if that replica is one of the founders. A replica is placed as
+   * long as the catalogue has it on this node, even while it is moving away.
+   */
   #ownFounder(
     child: GroupId,
     founders: readonly PlacedReplica[],
