@@ -1,12 +1,33 @@
 /**
- * One shard's part of a listener for all tenants. `credits.ts` divides the listener's `concurrency`
- * among these shares, in units called _credits_, and explains the fields of `Share`. A share tells
- * its shard its _capacity_: how many jobs the shard may hand out to the listener. It sends one such
- * request at a time, and notes whether the shard has a backlog, and whether the shard answers.
+ * One shard's part of a listener for all tenants. The pool (`shared_pool.ts`) divides the
+ * listener's `concurrency` among these shares, in units called _credits_. A share tells its shard
+ * its _capacity_: how many jobs the shard may hand out to the listener. Without `prefetch`, a shard
+ * with a backlog gets more credits like this:
+ *
+ * 1. The pool passes each response of the shard's stream to `receive`. If the shard has more jobs
+ *    than it may hand out, the share sets `wanted`.
+ * 2. The pool sets `used` and `turn`, and `credits.ts` computes the `credits` of all shares.
+ * 3. The pool calls `publish`, which turns changed credits into a `capacity` with a new version.
+ * 4. `#send` sends the newest capacity, one request at a time, until the shard has accepted it.
  *
  * A job _waits for the store_ if a call of its handler gets no answer, or if its handler has failed
  * through no fault of its own and will run again (`job_state.ts`). Such a job uses no credit, so
- * that it doesn't keep other jobs from running.
+ * that it doesn't keep other jobs from running. The shard still counts the job, so the capacity
+ * can be higher than the credits.
+ *
+ * The pool starts no job of a _silent_ shard. The share measures the following waits in `tick`,
+ * which the pool's timer calls. Each wait may last `SILENCE_TICKS`.
+ *
+ * ```text
+ *   waiting too long for          consequence          until
+ *   the answer to a capacity      the shard is silent  the shard accepts a capacity
+ *   the answer to a job's call,   `probe`: the shard   the shard accepts the capacity
+ *   or to the oldest finish       is silent            of the probe, or a later capacity
+ *   a job, despite a backlog      `wanted` becomes 0   the shard reports a backlog again
+ *   and a free credit
+ * ```
+ *
+ * Only the wait of a job's call is measured by the pool, which then calls `probe`.
  *
  * @module
  */
