@@ -10,9 +10,6 @@
  * Revisions before `compactRevision` can't be read any more. `physicalRevision` says how far this
  * replica's removal goes, and `physicalPosition` is above 0 while that removal is unfinished.
  *
- * Rows are removed block by block, oldest first, once enough of them have gathered. Removing each
- * version by itself would rewrite its block each time, and halve the speed of a cluster.
- *
  * @module
  */
 
@@ -103,7 +100,21 @@ export class CompactionPolicy {
     this.#timeline = timeline;
   }
 
-  /** The revision to compact to now, or null. */
+  /**
+   * The revision to compact to now, or null. The leader (`leader_duties.ts`) proposes the result.
+   * Each of these rules overrides the rules before it:
+   *
+   * 1. A revision is due if it is older than `historyMs`, or if it isn't among the newest
+   *    `historyRevisionsMax` revisions. The limit that compacts more wins.
+   * 2. The compaction goes no further than `heldRevision`.
+   * 3. A revision that is older than `historyMs` plus `historyHoldMsMax` is compacted despite any
+   *    hold. Otherwise, one hold after another, or one new leader after another, could delay the
+   *    compaction for ever.
+   *
+   * To save log entries, both ages count only as often as {@linkcode AGE_STEPS} allows, and the
+   * number of revisions counts only once it exceeds its limit by {@linkcode STEP_REVISIONS}, or by
+   * a tenth of the limit.
+   */
   next(
     now: {
       timeMs: number;
@@ -127,8 +138,6 @@ export class CompactionPolicy {
       byCount >= done + step ? byCount : 0,
       byAge(historyMs),
     );
-    // Without this bound, one hold after another, or one new leader after another, could delay the
-    // compaction for ever.
     const overdue = byAge(historyMs + LIMITS.historyHoldMsMax);
     const target = Math.max(Math.min(due, heldRevision), overdue);
     if (target <= done) return null;
@@ -231,13 +240,35 @@ interface Pin {
 /**
  * Deletes the rows of compacted versions from one replica's disk.
  *
- * Rows are stored in blocks, and a removal rewrites each block that loses a row. A removal after
- * each compaction would cost more than the writes themselves. So a removal waits until there are
- * about as many rows to delete as there are keys. If the history is long anyway, it waits for more
- * rows, because it can then delete most blocks whole.
+ * A _removal_ is one pass over these rows. `housekeeping.ts` drives it: it sets `timeMs` and
+ * `shortage`, asks `isDue`, and then calls `step` as often as `stepsInTick` says. On a full disk,
+ * it takes steps without that limit.
  *
- * A removal runs only a little faster than the writes. All replicas begin at the same time, and at
- * full speed, they would slow a busy cluster to a quarter for seconds.
+ * **When a removal begins.** Rows are stored in blocks, and a removal rewrites each block that
+ * loses a row. A removal after each compaction would cost more than the writes themselves, and
+ * removing each version by itself would halve the speed of a cluster. So rows are removed block by
+ * block, oldest first, once one of these conditions holds:
+ *
+ * - There are about as many rows to delete as there are keys. If the history is long anyway, more
+ *   rows must gather, because a removal can then delete most blocks whole (`WAITING_ROWS`).
+ * - The rows have waited long enough (`WAITING_TIME`).
+ * - There is a {@linkcode Shortage}.
+ * - The removal is _forced_, because a client or a scarce disk waits for the space.
+ *
+ * **How fast it runs.** Ordinarily, only a little faster than the writes. All replicas begin at the
+ * same time, and at full speed, they would slow a busy cluster to a quarter for seconds.
+ *
+ * **How far it goes.** To `compactRevision`, or to the oldest pinned revision if that is lower. A
+ * pin below the revision of a removal in progress pauses that removal. Each pin expires after
+ * `pinnedHistoryMsMax`, and is ignored earlier in these cases:
+ *
+ * ```text
+ *   pin                     ignored during              from
+ *   of a read               any shortage                SHORTAGE_PIN_MS after the pin
+ *   of a backup             a shortage of the disk      SHORTAGE_PIN_MS after the backup began
+ *   of ALL_ROWS, besides    a forced removal, or while  the start
+ *                           the disk is full
+ * ```
  */
 export class RowRemoval {
   /**
