@@ -4,7 +4,29 @@
  * restore that state.
  *
  * A _point_ has the counters and clocks of a group after one log entry
- * (`../disk/timeline_block.ts`). `frame.ts` describes the frames of a section.
+ * (`../disk/timeline_block.ts`). Each section ends at a point. A section of changes has what
+ * happened after the entry `sinceIndex`, and may overlap the section before it. There is a _gap_
+ * if `sinceIndex` is beyond the end of the chain so far.
+ *
+ * A restore of one group takes three steps:
+ *
+ * 1. `chainsOf` builds the chains from the descriptions of the sections, and reads no file.
+ * 2. The restore chooses a chain and a {@linkcode Stop} in it: the chain's `end`, or the result of
+ *    `stopAtTime` or `stopAtRevision`, which search the timelines of the sections.
+ * 3. The restore reads each part of the state at that stop. These methods are independent of each
+ *    other, and each reads its own frames (`frame.ts`) from the files:
+ *
+ * ```text
+ *   method     begins with the full section's   and then applies, up to the stop
+ *   blocks     versions                         the versions of the later sections
+ *   messages   messages of queues               the message log
+ *   settings   users, roles and catalogue       the events of the timeline
+ *   leases     leases                           the events of the timeline
+ * ```
+ *
+ * A chain that begins at the creation of its group has no full section, and begins empty. Because
+ * of the overlaps, each method skips what it has passed already: versions by their positions, and
+ * all other changes by their log indexes.
  *
  * @module
  */
