@@ -1,27 +1,40 @@
 /**
- * Runs the reads of one replica, for all client protocols. Every read passes the gate
- * (`cluster/group/read_gate.ts`), where it waits until the replica is current enough, and gets its
- * _views_: what it may see of the replica. It gets its time and memory from the node's `ReadQueue`.
- * The methods differ only in the shape of the result:
+ * Runs the reads of one replica, for all client protocols. An ordinary read, such as `read`, has
+ * four stages:
+ *
+ * 1. It waits at the _gate_ (`cluster/group/read_gate.ts`) until the replica is current enough.
+ * 2. The gate checks `access`, the read's footprint, against the caller's permissions, and opens
+ *    the _views_: what the read may see of the replica. Open views pin the rows of their revision.
+ * 3. The node's `ReadQueue` runs the steps of the read, when the node has time and memory.
+ * 4. This service counts the bytes of the result for `dkv top`, and closes the views.
+ *
+ * The methods reject with the errors of `ReadGate.open` and `ReadQueue.run`. They differ in the
+ * shape of the result:
  *
  * ```text
- *   get          one entry
- *   queryIndex   one page of an index
- *   scan         one part of a filter or of totals
- *   readNow      a small result, computed at once
- *   read         a result of bounded size, computed in steps
- *   readQueues   the same, for queues
- *   list         any number of pages, at the pace of the client
- *   respond      one encoded response of any size, sent in pieces
- *   respondFrom  the same, for data other than ranges
+ *   get             one entry; it takes one step, and so needs no views
+ *   queryIndex      one page of an index
+ *   scan            one part of a filter or of totals
+ *   count           the number of keys in a range
+ *   query           the result of a transaction that only reads
+ *   readNow         a small result, computed at once: it isn't queued, and its bytes aren't counted
+ *   read            a result of bounded size, computed in steps
+ *   readQueues      the same, for queues of messages
+ *   list            any number of pages, at the pace of the client
+ *   respond         one encoded response of any size, sent in pieces
+ *   respondFrom     the same, for data other than ranges
+ *   respondToQuery  the same, for a transaction that only reads
  * ```
+ *
+ * The last three take a `layout`, the function by which a protocol lays out its response. Their
+ * views stay open until the response needs the store no longer, which can be after they resolve.
+ *
+ * Some callers do the first stages themselves. A pipeline (`grpc/pipeline.ts`) waits at the gate,
+ * and then calls `getAfterWait` or `queryIndexAfterWait`. A write passes its result and open views
+ * to `respondWith`. Streams that get their data in another way call `countSent` or `countEvents`.
  *
  * The `kind` of a read tells the queue which budget for unread responses must have room: "key" for
  * small reads, "range" for other reads, and "nextPage" for the later steps of a list.
- *
- * The methods above reject with the errors of `ReadGate.open` and `ReadQueue.run`, and count the
- * bytes of their results for `dkv top`. Streams that get their data in another way call `countSent`
- * or `countEvents`.
  *
  * @module
  */
@@ -314,8 +327,9 @@ export class ReadService {
   }
 
   /**
-   * Runs a read in steps, and checks the permission again before each step. It may call `begin`
-   * twice: see {@linkcode ReadQueue.runSteps}.
+   * Runs a read in steps, and checks the permission again before each step. The queue may drop
+   * the steps of a long read and call `begin` again, up to three times in all: see
+   * {@linkcode ReadQueue.runSteps}. All these calls get the same views.
    */
   async read<T>(
     access: Footprint,

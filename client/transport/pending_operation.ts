@@ -78,10 +78,29 @@ type PendingFields = Pick<
 
 /**
  * An operation, from its call until its promise is settled. All times are by `performance.now()`.
+ * `operation_lifecycle.ts` creates and settles it, and `pipeline.ts` moves it between two stages:
  *
- * It waits in the send queue (`send_queue.ts`), is in flight, and returns to that queue if the
- * attempt fails. `settled` is independent of these stages, because a timeout or an abort can settle
- * the operation in any of them.
+ * ```text
+ *   call ─▶ in the send queue ── writeAttempt ─▶ in flight ─▶ a result, or a final error
+ *                   ▲                                │
+ *                   └──── failAttempt says retry ────┘
+ * ```
+ *
+ * In the send queue (`send_queue.ts`), the operation is in line, _parked_ behind an earlier call on
+ * its key, or _paused_ until its next attempt is due. `settled` is independent of these stages,
+ * because a timeout or an abort can settle the operation in any of them.
+ *
+ * Three time limits apply:
+ *
+ * 1. The call's `timeout` covers all attempts. At its end, the caller gets an error.
+ * 2. The node gets a timeout with each attempt. It is the _plain time_, which starts at
+ *    `FIRST_ATTEMPT_MS` and doubles with each attempt, plus the _extra time_ for large operations
+ *    on the stream. It is cut to what the call has left, and then shortened by up to `MARGIN_MS`.
+ * 3. Without a response by `responseDueMs`, the pipeline gives up the whole stream. This wait is
+ *    the plain time, `GRACE_MS`, and at most `SILENT_EXTRA_MS_MAX` of the extra time; a fetch gets
+ *    all the extra time. The pipeline restarts the wait with `awaitResponse` when an earlier
+ *    operation is answered, while a large response arrives, and at the node's heartbeats while a
+ *    large operation is in flight.
  *
  * This is a class for the sake of garbage collection. When many objects of one literal have lived
  * for a while, V8 allocates the next ones in the old generation, where each would keep everything
@@ -94,6 +113,15 @@ export class PendingOperation
   /**
    * A `PipelineOperation` without its timeout. It is encoded during the call, so that the program
    * can reuse its buffers at once, and a retry sends the same operation.
+   *
+   * Protobuf merges two encodings that follow each other, so later fields are put in front of these
+   * bytes, and the request is never encoded again. An attempt sends:
+   *
+   * ```text
+   *   timeout        operations to follow   id, sequence, request
+   *   writeAttempt   setFollowed, if any    the call
+   *                  └──────────────── encoded ────────────────┘
+   * ```
    */
   encoded: Uint8Array;
   /** The length of the part at the start of `encoded` that names the operations to follow. */
@@ -176,7 +204,7 @@ export class PendingOperation
   maybeApplied = false;
   /** Why the last attempt failed. */
   error: DkvError | null = null;
-  /** While the operation is paused: when to send it again. */
+  /** While the operation is paused in the send queue: when to send it again. */
   retryAtMs = 0;
 
   constructor(fields: PendingFields) {
@@ -248,7 +276,6 @@ export class PendingOperation
    * that it has named before.
    */
   setFollowed([after = 0, ...all]: readonly number[]): void {
-    // Protobuf merges two encodings that follow each other, so the rest needn't be encoded again.
     // The head has the sequence number, too, because a read gets one only after it was encoded.
     const head = encodeOperation({
       id: 0,
@@ -289,8 +316,6 @@ export class PendingOperation
       : Math.min(extraMs, SILENT_EXTRA_MS_MAX);
     this.#attemptMs = Math.ceil(plainMs + silentMs);
     this.awaitResponse(nowMs);
-    // Only the timeout differs between attempts. It goes in front of the encoded operation, because
-    // protobuf merges two encodings that follow each other.
     const opened = writer.open(OPERATIONS_FIELD, this.encoded.length + 3);
     writePipelineOperation(writer, {
       id: 0,

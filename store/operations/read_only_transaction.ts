@@ -3,6 +3,18 @@
  * view (`store/reads/view.ts`), so the transaction gets the result that it would get in the log at
  * the view's revision.
  *
+ * `query` passes a `ViewQuery` to the transaction's definition (`transact.ts`), which drives it:
+ * the definition calls `isTrue` for the comparisons, and then runs the operations of the chosen
+ * branch. These read keys with `select`, and indexes with `queryIndex`.
+ *
+ * `ViewQuery` keeps three counts:
+ *
+ * - The work of the current step, after which it pauses. `#meter` counts it.
+ * - The work of the whole transaction, to which `#meter` and `#countingSteps` add. Above `workMax`,
+ *   the transaction fails with REQUEST_TOO_LARGE, unless the view hides expired keys.
+ * - The bytes of the results, which `#spendBytes` counts. Above `responseBytesMax`, the transaction
+ *   fails, too. Comparisons and deferred ranges add no bytes.
+ *
  * @module
  */
 
@@ -60,8 +72,8 @@ export function* query(
   request: TransactRequest,
   options: QueryOptions,
 ): Steps<ResultOf<"transact">> {
-  const snapshot = new SnapshotQuery(options);
-  const result = yield* operationOf(request).query!(request, snapshot);
+  const reads = new ViewQuery(options);
+  const result = yield* operationOf(request).query!(request, reads);
   // With `isSnapshot`, the client will make further reads at this revision. It passes
   // `hiddenUntilMs` to these reads, so that they leave out the same expired keys.
   const { hiddenUntilMs } = options.view;
@@ -72,7 +84,7 @@ export function* query(
 }
 
 /** Evaluates the comparisons and the reads of one transaction against a view. */
-class SnapshotQuery implements Query {
+class ViewQuery implements Query {
   readonly revision: number;
   readonly #options: QueryOptions;
   /** How much the response may still grow. */
@@ -100,7 +112,9 @@ class SnapshotQuery implements Query {
     const keysOnly = compare.value === undefined;
     const scan = { ...scanOf(comparedRange(compare)), keysOnly };
     if (compare.count !== undefined) {
-      const count = yield* this.#counted(this.#options.view.count(scan.range));
+      const count = yield* this.#countingSteps(
+        this.#options.view.count(scan.range),
+      );
       if (this.#meter(RANGE_WORK + workToCount(count))) yield;
       return isTrueOfCount(compare, count);
     }
@@ -112,7 +126,7 @@ class SnapshotQuery implements Query {
     if (selection.type === "range") return yield* this.#range(selection);
     const entries: Entry[] = [];
     const more = yield* this.#scan(selection, (page) => {
-      this.#spend(sumBytes(page));
+      this.#spendBytes(sumBytes(page));
       entries.push(...page);
       return true;
     });
@@ -123,7 +137,7 @@ class SnapshotQuery implements Query {
     const { view } = this.#options;
     const result = yield* queryIndex(request, view, this.#meter);
     const bytes = resultBytes(result);
-    this.#spend(bytes);
+    this.#spendBytes(bytes);
     if (this.#meter(workOf(0, bytes))) yield;
     return result;
   }
@@ -143,7 +157,7 @@ class SnapshotQuery implements Query {
     let left = limit || Infinity;
     let workMin = RANGE_WORK;
     while (true) {
-      const { entries, more } = yield* this.#counted(
+      const { entries, more } = yield* this.#countingSteps(
         this.#options.view.page(range, {
           limit: Math.min(left, KEYS_PER_STEP),
           bytesMax: BYTES_PER_STEP,
@@ -177,11 +191,11 @@ class SnapshotQuery implements Query {
       const deferred = { operation, at };
       return { entries: [], count: 0, more: false, revision, deferred };
     }
-    const { count, more, bytes, pages } = yield* this.#counted(
+    const { count, more, bytes, pages } = yield* this.#countingSteps(
       view.newReader().select({ operation, at }),
     );
     if (this.#meter(RANGE_WORK + Math.min(count, KEYS_PER_STEP))) yield;
-    this.#spend(bytes);
+    this.#spendBytes(bytes);
     const entries: Entry[] = [];
     for (const page of pages()) {
       entries.push(...page);
@@ -190,7 +204,7 @@ class SnapshotQuery implements Query {
     return { entries, count, more, revision };
   }
 
-  #spend(bytes: number): void {
+  #spendBytes(bytes: number): void {
     this.#bytesLeft -= bytes;
     if (this.#bytesLeft >= 0) return;
     const { code, message } = responseTooLarge(this.#options);
@@ -198,19 +212,20 @@ class SnapshotQuery implements Query {
   }
 
   /**
-   * Runs the steps of another reader, and counts each of them as a full step. A step whose time was
-   * up doesn't count, or a slow disk would get the transaction refused.
+   * Runs a read of the view, which pauses by itself and doesn't use `#meter`. Each pause counts as
+   * the work of a full step, unless the step's time was up: otherwise, a slow disk would get the
+   * transaction refused.
    */
-  *#counted<T>(steps: Steps<T>): Steps<T> {
+  *#countingSteps<T>(steps: Steps<T>): Steps<T> {
     while (true) {
       const step = steps.next();
       if (step.done) return step.value;
-      if (!this.#options.view.timer.isUp) this.#count(KEYS_PER_STEP);
+      if (!this.#options.view.timer.isUp) this.#addWork(KEYS_PER_STEP);
       yield;
     }
   }
 
-  #count(work: number): void {
+  #addWork(work: number): void {
     this.#work += work;
     const { workMax = Infinity, view } = this.#options;
     // Expired keys add work that the client can't avoid.
@@ -224,7 +239,7 @@ class SnapshotQuery implements Query {
   }
 
   readonly #meter: Meter = (work) => {
-    this.#count(work);
+    this.#addWork(work);
     return this.#stepMeter(work);
   };
 }

@@ -1,18 +1,23 @@
 /**
- * The ready messages of all tenants of a declaration, for one hand-out. `hand_out.ts` calls `peek`
- * to see the next message for a listener, and `take` once it has assigned that message.
+ * The ready messages of all tenants of a declaration, for one hand-out: the assignment of messages
+ * to listeners at the end of a log entry.
  *
  * The tenants' queues wait in a _line_ (`tenant_lines.ts`), sorted by two fields of their state:
  * first by `lineRunning`, the number of their running messages, and then by `lineTurn`, which is
  * usually the store's sequence when they began to wait. `file` moves a queue to the place that
  * these fields name, and `unfile` takes the queue out of the line until its next `file`.
  *
- * The first tenant in line gives one message, and lines up again. So the work grows with the
- * messages that are handed out, and with the tenants whose suspects must wait, but not with all
- * tenants.
+ * 1. `declarations.ts` creates the backlog, and passes it to `hand_out.ts`.
+ * 2. `hand_out.ts` chooses a listener, and calls `peek` to see the next message for it.
+ * 3. If it assigns that message, it calls `take`, and the tenant lines up again. But the message
+ *    may be a _suspect_, which may be what crashes its listeners, and so waits to run alone. If the
+ *    suspect can't run yet, `hand_out.ts` calls `skipSuspects` instead. Then it repeats from 2.
+ * 4. Afterwards, the `visited` queues count as changed, and `declarations.ts` decides for each
+ *    whether it stays in the line or returns to it. If the search `isCutShort`, the declaration's
+ *    timer is set to now, so that another hand-out goes on.
  *
- * A _suspect_ is a message that may be what crashes its listeners, and so waits to run alone
- * (`hand_out.ts`).
+ * So the work grows with the messages that are handed out, and with the tenants whose suspects must
+ * wait, but not with all tenants.
  *
  * @module
  */
@@ -29,9 +34,9 @@ import type { MessageIndex, QueueIndex } from "./message_index.ts";
  */
 const DROPS_MAX = 1000;
 /**
- * A hand-out _passes_ a tenant if the listener already holds its limit of that tenant's messages.
- * It passes the same tenants again for each message, and can't pause, so it ends after this many
- * passes. But it first gives one message, or each later hand-out would end at the same tenant.
+ * A hand-out passes the same tenants again for each message (see `peek`), and can't pause, so it
+ * ends after this many passes. But it first gives one message, or each later hand-out would end at
+ * the same tenant.
  */
 const PASSES_MAX = 20_000;
 
@@ -92,6 +97,21 @@ export class TenantBacklog implements Backlog {
       (next !== undefined && isSuspect(next, this.#index));
   }
 
+  /**
+   * Searches the line from its front. For each tenant, the first rule that applies decides:
+   *
+   * 1. The listener holds its limit of the tenant's messages: the search _passes_ the tenant, which
+   *    keeps its place for other listeners.
+   * 2. The tenant has a next message within its allowance, and that message is no suspect that must
+   *    wait: the search returns the message.
+   * 3. Otherwise, the tenant leaves the line for the rest of this hand-out. That counts as a _drop_
+   *    if the tenant had no ready message or no allowance from the start.
+   *
+   * After `skipSuspects`, the kind of wait decides about the messages behind a suspect. The wait
+   * for another suspect, "isolation", takes as long as a job, so the tenant's other messages go on.
+   * The wait for a listener to become empty, "drain", is brief. The tenant then falls under rule 3
+   * but keeps its turn, or other tenants would fill that listener again.
+   */
   peek(listener: ListenerLoad): Head | undefined {
     const { lines } = this.#index;
     let passed: QueueIndex | undefined;
@@ -107,9 +127,6 @@ export class TenantBacklog implements Backlog {
       }
       this.#peeked = queue;
       const backlog = this.visited.get(queue) ?? this.#visit(queue);
-      // "isolation", the wait for another suspect, takes as long as a job, so the tenant's other
-      // messages go on. "drain", the wait for a listener to become empty, is brief. The tenant then
-      // keeps its turn, or other tenants would fill that listener again.
       if (this.#suspectWait === "isolation") {
         backlog.skipSuspects();
         // A tenant with only suspects would otherwise be in the way of every later hand-out.
@@ -119,8 +136,6 @@ export class TenantBacklog implements Backlog {
       if (
         head && (this.#suspectWait === null || !isSuspect(head, this.#index))
       ) return head;
-      // The tenant has no message for this hand-out. Its queue is in `visited`, so the caller
-      // decides afterwards whether the queue returns to the line.
       lines.unfile(queue);
     }
     return undefined;
