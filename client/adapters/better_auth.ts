@@ -103,24 +103,26 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
       const keyspace = await keys();
       return opened ??= new Database(keyspace, { schemas, timeoutMs });
     };
-    const adapterIn = (attempt?: Attempt) =>
+    // Better Auth gets the adapter `outside`, whose writes begin their own transactions. Each run
+    // of `transaction` gets a new adapter, `inside`, whose reads and writes use that run's `tx`.
+    const adapterIn = (txRun?: TransactionRun) =>
       createAdapterFactory({
         config: {
           adapterId: "dkv",
-          transaction: attempt ? false : transaction,
+          transaction: txRun ? false : transaction,
           // With serial ids, Better Auth has made a foreign key a number, although the type of its
           // field is "string". `toStored` would turn that number back into text.
           customTransformInput: (
             { data, fieldAttributes: { type, references } },
           ) => references?.field === "id" ? data : toStored(data, type),
         },
-        adapter: (helpers) => new Statements(open, { helpers, attempt }),
+        adapter: (helpers) => new Statements(open, { helpers, txRun }),
       })(authOptions);
+    /** Serves `adapter.transaction`, in the steps that {@linkcode TransactionRun} lists. */
     async function transaction<Result>(
       run: (adapter: DBTransactionAdapter) => Promise<Result>,
     ): Promise<Result> {
       const database = await open();
-      // A transaction that finds an index missing runs again, and would repeat the program's hooks.
       await database.call(() => database.untilIndexed());
       let restore: (() => void) | undefined;
       let deletion: Deletion | undefined;
@@ -129,14 +131,14 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
         restore = saveResponse();
         deletion = undefined;
         // In a transaction that Better Auth has begun itself, its current adapter is `inside`.
-        const attempt: Attempt = new Attempt(
+        const txRun: TransactionRun = new TransactionRun(
           tx,
           async () => await getCurrentAdapter(outside) === inside,
         );
-        const inside = adapterIn(attempt);
+        const inside = adapterIn(txRun);
         const result = await run(inside);
         const users = database.table(models.user!.modelName);
-        deletion = attempt.deletionFrom(users, defaultFindManyLimit);
+        deletion = txRun.deletionFrom(users, defaultFindManyLimit);
         return result;
       };
       return await database.call(() =>
@@ -221,12 +223,19 @@ function toStored(value: unknown, type: unknown): unknown {
 }
 
 /**
- * One run of a transaction. Better Auth wraps each deletion of a user in a transaction of its own,
- * so a user with too many dependent rows, such as tokens, could never be deleted. An attempt notes
- * its deletes and updates, to recognize that transaction. If the transaction is too large, the
- * dependent rows can then go in batches of their own (`better_auth_batches.ts`).
+ * One run of `adapter.transaction`, which Better Auth or the program has called. Better Auth wraps
+ * each deletion of a user in a transaction of its own, so a user with too many dependent rows, such
+ * as tokens, could never be deleted. This class notes the run's deletes and updates, to recognize
+ * that transaction. `transaction` in `dkvAdapter` takes these steps:
+ *
+ * 1. It tries to create the indexes. A transaction that finds an index missing runs again, and
+ *    would repeat the program's hooks.
+ * 2. `runOnce` calls the transaction's function with a new `TransactionRun`. After a conflict, the
+ *    client calls `runOnce` again, which first takes back the last run's cookies and session.
+ * 3. If the transaction is too large, and `deletionFrom` names one user, the user's dependent rows
+ *    go in batches of their own (`better_auth_batches.ts`). Then the transaction runs again.
  */
-class Attempt {
+class TransactionRun {
   readonly tx: Tx;
   readonly #isOfLibrary: () => Promise<boolean>;
   readonly #deletes: MatchingRows[] = [];
@@ -251,9 +260,9 @@ class Attempt {
   }
 
   /**
-   * The attempt's only delete of users, if batches may take over its cascade. Better Auth runs the
-   * program's hooks of each delete for the first `rows` rows. `hooked` makes the batches leave
-   * these rows to the transaction, so that their hooks still run.
+   * The run's only delete of users; undefined if the run has none or several, or has set a foreign
+   * key. In each `deleteMany`, Better Auth runs the program's hooks for the first `rows` rows.
+   * `hooked` makes the batches leave these rows to the transaction, so that their hooks still run.
    */
   deletionFrom(users: Table, rows: number): Deletion | undefined {
     const [only, second] = this.#deletes.filter(({ table }) => table === users);
@@ -276,19 +285,19 @@ type Call<Name extends Exclude<keyof CustomAdapter, "options">> = Parameters<
 class Statements implements CustomAdapter {
   readonly #open: () => Promise<Database>;
   readonly #helpers: Helpers;
-  readonly #attempt: Attempt | undefined;
+  readonly #txRun: TransactionRun | undefined;
 
   constructor(
     open: () => Promise<Database>,
-    { helpers, attempt }: { helpers: Helpers; attempt: Attempt | undefined },
+    { helpers, txRun }: { helpers: Helpers; txRun: TransactionRun | undefined },
   ) {
     this.#open = open;
     this.#helpers = helpers;
-    this.#attempt = attempt;
+    this.#txRun = txRun;
   }
 
   get #tx(): Tx | undefined {
-    return this.#attempt?.tx;
+    return this.#txRun?.tx;
   }
 
   async findOne<T>({ model, where }: Call<"findOne">): Promise<T | null> {
@@ -332,7 +341,7 @@ class Statements implements CustomAdapter {
 
   update<T>({ model, where, update }: Call<"update">): Promise<T | null> {
     return this.#write(model, async (table, tx) => {
-      this.#attempt?.noteUpdate(table, update as Row);
+      this.#txRun?.noteUpdate(table, update as Row);
       const rows = await table.update(where, { values: update as Row, tx });
       return rows[0] as T ?? null;
     });
@@ -346,7 +355,7 @@ class Statements implements CustomAdapter {
       for (const [column, by] of Object.entries(call.increment)) {
         values[column] = Number(old[column]) + by;
       }
-      this.#attempt?.noteUpdate(table, values);
+      this.#txRun?.noteUpdate(table, values);
       return await table.change(old, { values, tx }) as T;
     });
   }
@@ -364,7 +373,7 @@ class Statements implements CustomAdapter {
     return this.#writeMany(call, (table) => ({
       isDelete: false,
       apply: (where, tx) => {
-        this.#attempt?.noteUpdate(table, call.update);
+        this.#txRun?.noteUpdate(table, call.update);
         return table.update(where, { values: call.update, tx });
       },
     }));
@@ -374,7 +383,7 @@ class Statements implements CustomAdapter {
     return this.#writeMany(call, (table) => ({
       isDelete: true,
       apply: async (where, tx) => {
-        await this.#attempt?.noteDelete({ table, where });
+        await this.#txRun?.noteDelete({ table, where });
         return await table.delete(where, { tx });
       },
     }));

@@ -3,14 +3,18 @@
  * program's function again when a change has outdated one of its reads. Each such call is a _run_.
  *
  * A _snapshot_ here is a revision that views are reading, with the answers that they have got at
- * that revision. A view that must run again joins the snapshot of another view, if that snapshot
- * has all changes that the view has heard of. Equal reads in one snapshot are sent once.
- * `view_reader.ts` makes these reads.
+ * that revision. To _pin_ here only means to let the store choose the revision of a snapshot, which
+ * it returns as `storeRevision`. `view_reader.ts` takes each run through these steps:
  *
- * Errors are never shared, because each run has its own timeout and signal.
- *
- * To _pin_ here only means to let the store choose the revision of a snapshot, which it returns as
- * `storeRevision`.
+ * 1. At its first read, the run calls `enter`, and gets what the views with its shard key share.
+ * 2. If the view has missed no change since its last run, and has the same shard key, the run calls
+ *    `join`. It gets the newest snapshot, if that snapshot has the changes that the run must see.
+ *    Otherwise, `join` waits while another run pins, and looks again.
+ * 3. A run that hasn't got a snapshot pins one itself. It announces its request with `expect`,
+ *    unless an earlier write holds the request up, and passes the response to `open`.
+ * 4. The run's reads go through the snapshot's `answer`, so equal reads are sent once. Errors are
+ *    never shared, because each run has its own timeout and signal.
+ * 5. At its end, the run calls `leave`.
  *
  * @module
  */
@@ -82,8 +86,8 @@ export class SharedShardKey {
   #pinning: Promise<unknown> | undefined;
 
   /**
-   * A snapshot with at least this revision. If there is none, it calls `pin`, which asks the store
-   * for the current revision.
+   * A snapshot with at least this revision. If there is none, and no request is expected to open
+   * one, it calls `pin`, which asks the store for the current revision.
    */
   async join(
     revision: number,

@@ -77,7 +77,20 @@ export async function scan(
 }
 
 /**
- * Reads the next backup of a stream.
+ * Reads the next backup of a stream: its header, the frames up to its trailer, and its SHA-256 if
+ * it has one. Between the header and the trailer, the loop is in one of three states:
+ *
+ * ```text
+ *   state              entered by the frame   accepts these frames of data
+ *   between sections   header, sectionEnd     none
+ *   `preamble` is set  messagesBegin          messages, renewals
+ *   `open` is set      section                all others, and then sectionEnd
+ * ```
+ *
+ * A full section passes through both of the last two states, and an incremental section only
+ * through the last. The frames `messagesBegin`, `section`, `missing`, `warning` and `trailer` are
+ * accepted in every state. So a section may never get its `sectionEnd`. Such a section has failed,
+ * and is left out without an error.
  *
  * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED
  */
@@ -99,7 +112,6 @@ export async function scanNext(
   // of all earlier prefixes.
   let checksum = prefixCrc(prefix);
   let preamble: Preamble | null = null;
-  // A section that never gets its frame `sectionEnd` has failed, and is left out without an error.
   let open: StoredSection | null = null;
   let keys = 0;
   for (;;) {
@@ -137,6 +149,7 @@ export async function scanNext(
     } else {
       extend(open, { type, start: offset, end: reader.offset });
       if (type !== "versions" || onProgress === undefined) continue;
+      // The position of the frame's first block tells about how much of the section has been read.
       const [[position] = [0]] = packedBlocks(body);
       const share = position / open.end.position;
       const groups = found.sections.length + share;

@@ -1,7 +1,21 @@
 /**
  * Looks after the writes and the linearizable reads of this node's clients until they have a
- * result: sends them to the leader, sends them again if no response comes, times them, and ends
- * them at their deadlines. They wait in `proposals.ts` and `pending_reads.ts`.
+ * result. They wait in `proposals.ts` and `pending_reads.ts`, which also deliver the results. This
+ * module adds the requests, sends them to the leader, times them, and ends them at their deadlines.
+ *
+ * `propose` and `read` only queue a request, and wake the group. In each ready cycle, `group.ts`
+ * then calls these methods in order:
+ *
+ * 1. `tick`, for each tick that has passed. It ends the requests that are out of time, and
+ *    repeats the requests whose response may be lost.
+ * 2. `proposeEndedSessions`, if there is a leader.
+ * 3. `forwardProposals`, if another replica leads. A leader appends its own proposals with
+ *    `batcher.ts` instead.
+ * 4. `startReadRound`, and last `submitted`.
+ *
+ * Without a leader, a request waits until its own deadline, or until `#expire` ends all requests
+ * after `requestTimeoutMs` without a leader. `lacksLeader` ends no request here: the services ask
+ * it, for example to refuse a client that demands a leader.
  *
  * @module
  */
@@ -140,8 +154,8 @@ export class Requests {
   /**
    * Calls `done(null)` when this replica has applied every write that any node acknowledged before
    * this call. Read the store inside the callback. `isProbe` is for the node's own health checks,
-   * which are never logged as slow requests. With `skipsData`, writes of keys and
-   * queues may be missing: see `lookahead.ts`.
+   * which are never logged as slow requests. With `skipsData`, writes of keys and queues may be
+   * missing: see `lookahead.ts`.
    *
    * @throws {DkvError} OVERLOADED, SHUTTING_DOWN; NO_LEADER if this replica is known to have wrong
    *   data, so that the client tries another node

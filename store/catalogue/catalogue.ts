@@ -16,12 +16,26 @@
  * was placed there. So a replica that has lost its disk, or was removed and deleted, never returns
  * under the same id, and can't vote twice.
  *
+ * A _move_ changes the replicas of a group. It begins with the change `placeGroup`, from the
+ * balancer or from a node that drops its damaged replica. The group's leader then changes the
+ * members (`cluster/replicas/moves.ts`), and ends the move with `settleGroup`, which empties the
+ * fields `former` and `incoming`. For a group that had the replicas a, b and c:
+ *
+ * ```text
+ *   state              replicas   former   incoming   another `placeGroup` may
+ *   settled            a b c                          add one replica, drop one, or do both
+ *   replaces c by d    a b d      c        d          drop or replace d
+ *   adds d             a b c d             d          drop d
+ *   drops c            a b        c                   change nothing
+ * ```
+ *
  * Two rules let every node count a group's majority from the catalogue
  * (`cluster/placement/redundancy.ts`):
  *
  * - Only members of `default` get replicas. The log orders each placement before or after the
  *   removal of a host, so either the removal or the placement is refused.
- * - A group changes one replica at a time. Until that move is complete, only its target can change.
+ * - A group changes one replica at a time. Until that move is complete, only its _target_, the
+ *   incoming replica, can change.
  *
  * A split adds a group to a database, in the steps that `catalogue_splits.ts` describes. A group
  * never moves and splits at the same time.

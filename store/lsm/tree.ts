@@ -15,19 +15,27 @@
  *               └─▶ its log, which a start replays
  * ```
  *
- * Each write puts every running merge in _debt_: the merge must advance by some bytes before the
- * writer may go on (after Sears and Ramakrishnan, "bLSM", 2012). So each merge ends before its tier
- * is full again, and no write waits for a whole merge.
+ * A tree does nothing by itself. The key index drives it:
  *
- * Tombstones make merges due in three more ways: when half of the tree is obsolete, when reads have
- * spent about the time of a merge on skipping tombstones (as with the seeks of LevelDB 1.23), and
- * when the key index asks for a _purge_, so that no trace of deleted keys is left.
+ * 1. `add` writes a version to the _active_ memtable and its log. It also puts every running merge
+ *    in _debt_, by three bytes for each written byte.
+ * 2. `plan` _freezes_ a full memtable, and begins its _flush_: a merge with that memtable as its
+ *    only input. A new memtable takes the writes. Only one flush runs at a time.
+ * 3. `mergeStep` advances a merge. A writer must have it called while a merge is in debt (after
+ *    Sears and Ramakrishnan, "bLSM", 2012). So each merge ends before its tier is full again, and
+ *    no write waits for a whole merge. Merges also work ahead in the background. There, they fill
+ *    SQLite's write-ahead log only up to its limit, and wait while a reader holds up checkpoints.
+ * 4. When a merge ends, its output replaces its inputs, and further merges may begin.
  *
- * A merge joins about four neighbouring runs of similar size, and drops the versions that a
- * compaction has made unreadable. While few keys change, merges also join runs of unequal size, so
- * that reads search fewer runs. Each written byte obliges each running merge to advance by three
- * bytes, and merges work ahead in the background. In the background, merges fill SQLite's
- * write-ahead log only up to its limit, and wait while a reader holds up the checkpoints.
+ * A merge of runs joins neighbours, and drops obsolete versions. These rules begin such a merge:
+ *
+ * - All layers: when half of the tree is obsolete, or when the key index asks for a _purge_, so
+ *   that no trace of deleted keys is left. This rule waits until no merge runs.
+ * - Otherwise, the newest runs: when reads have spent about the time of their merge on skipping
+ *   tombstones (as with the seeks of LevelDB 1.23). For this rule and the first, `plan` freezes the
+ *   memtable even if it isn't full, and the merge begins when that flush ends (`#dueRuns`).
+ * - About four runs of similar size: whenever a merge has ended.
+ * - Runs of unequal size: at `consolidate`, while few keys change, so that reads search fewer runs.
  *
  * A merge needs no room for a second copy. Only a memtable is stored twice during its flush, so
  * memtables get smaller as the disk fills. On a full disk, all layers are merged as soon as about a
@@ -64,7 +72,7 @@ export interface TreeState {
   readonly activePage: number;
   /** The newest first. */
   readonly parts: readonly (RunState | MergeState)[];
-  /** The logical bytes of all stored versions, and of the versions that haven't been released. */
+  /** The logical bytes of all stored versions, and of the versions that aren't obsolete. */
   readonly storedWeight: number;
   readonly neededWeight: number;
   /** True from {@linkcode Tree.purge} until the merge of all layers begins. */
@@ -239,7 +247,7 @@ export class Tree implements TreeFigures {
     if (isFull || hasLongHistory || this.#dueRuns > 0) this.#freeze();
   }
 
-  /** Has all layers merged soon, so that no page keeps a version that is behind the horizon now. */
+  /** Asks for a merge of all layers, so that no page keeps a version that is obsolete now. */
   purge(): void {
     this.#isPurgeDue = true;
     this.#context.file.changed();

@@ -12,16 +12,21 @@
  * A "suspect" is a message whose listeners were lost four times: their leases ended while they held
  * it. So it may be what crashes them. When its turn comes, it is "isolated", and runs alone on an
  * empty listener: if that listener is lost too, the store knows which message to blame. At most
- * half of the listeners do so at once, while the others skip the suspects.
+ * half of the listeners do so at once, while the others skip the suspects. The first of these rules
+ * that applies decides about the suspect:
  *
- * If no listener is empty, the least busy listener gets nothing for two seconds, so that it can
- * become empty. After that, a suspect runs beside the messages that the listener still holds. That
- * listener gets nothing new while the suspect runs, and the suspect is blamed if the listener is
- * lost (`listeners.ts`). In a busy queue with long jobs, a message that crashes its listeners would
- * otherwise never be blamed, and would crash them for ever.
+ * 1. If the least busy listener is empty, and one more listener may isolate, it gets the suspect.
+ * 2. If a listener already isolates a suspect, the suspects wait, and other messages pass them.
+ * 3. For two seconds, the suspects wait likewise, and the least busy listener "drains": it gets
+ *    nothing, so that it can become empty.
+ * 4. After that, the suspect gets a free handler as soon as there is one, and runs beside the
+ *    messages that the listener still holds. That listener gets nothing new while the suspect runs,
+ *    and the suspect is blamed if the listener is lost (`listeners.ts`). In a busy queue with long
+ *    jobs, a message that crashes its listeners would otherwise never be blamed, and would crash
+ *    them for ever.
  *
- * Before cluster version 14, a message with two or three losses is an "early suspect". It is
- * isolated only on an empty listener, and otherwise runs like any message after the two seconds.
+ * Before cluster version 14, a message with two or three losses is an "early suspect". It follows
+ * the first three rules, but runs like any message after the two seconds.
  *
  * The work grows with the messages that are handed out, not with the backlog or the listeners.
  *
@@ -202,6 +207,11 @@ class Plan {
       queue.listeners.size;
   }
 
+  /**
+   * Each round takes the least busy listener with room, and gives it a batch of the next messages,
+   * or decides about a suspect. A batch is one message, unless jobs are quick. The plan ends when
+   * no listener has room, when the backlog offers no further message, or at `ASSIGNMENTS_MAX`.
+   */
   assign(): Assignment[] {
     const { state, listeners } = this.#queue;
     const backlog = this.#backlog;
@@ -252,8 +262,8 @@ class Plan {
   }
 
   /**
-   * Assigns the suspect whose turn has come, or else skips all suspects for the rest of this plan.
-   * `listener` is the least busy listener with room.
+   * Assigns the suspect whose turn has come, or else skips all suspects for the rest of this plan,
+   * by the four rules in the opening comment. `listener` is the least busy listener with room.
    */
   #placeSuspect(listener: ListenerLoad, head: Head): void {
     const { state, listeners } = this.#queue;
