@@ -1,6 +1,20 @@
 /**
- * Counts what a store holds, for quotas, metrics and the status. After a split, both shards have a
- * copy of everything until they are trimmed, so their plain counts would add up to twice the data.
+ * Counts what a store holds, for quotas, metrics and the status.
+ *
+ * After a split, both shards have a copy of everything until they are trimmed, so their plain
+ * counts would add up to twice the data. `contents` therefore leaves out foreign state, which
+ * `metrics` and `quotaKeys` include. To do so, a shard goes through these stages:
+ *
+ * 1. A split narrows the shard's range. `ownership.currentFilter`, which is null while a shard has
+ *    nothing foreign, now tells which keys the shard owns.
+ * 2. Two counts start again, and `advanceCensus` makes a step of each on every tick. The _census_
+ *    counts the owned keys (`key_index/key_census.ts`), and estimates the keys that it hasn't
+ *    reached. `heads.groups` adds up the messages of the owned queues (`queues/queue_groups.ts`).
+ * 3. Once both counts are complete, `contents` is exact.
+ * 4. Trimming ends, the filter is null again, and `contents` uses the store's plain counts.
+ *
+ * The _width_ of a shard is the number of hashes in its range, which only a split reduces. After a
+ * split, `contents.countedWidth` is the width that the counts cover, or 0 during stage 2.
  *
  * @module
  */
@@ -50,10 +64,8 @@ export class Usage {
   }
 
   /**
-   * The counts without foreign state. They include the finished steps of a paused command.
-   *
-   * The _width_ of a shard is the number of hashes in its range, which only a split reduces. After
-   * a split, `countedWidth` tells which range the counts cover, or is 0 while they aren't exact.
+   * The counts without foreign state. They include the finished steps of a paused command. Reading
+   * them also notices a new split, and makes a step of counting the queues.
    */
   get contents(): Contents {
     this.#followSplits();
@@ -73,9 +85,8 @@ export class Usage {
   }
 
   /**
-   * Call on every tick, so that {@linkcode contents} is soon exact after a split, and the sums over
-   * the queues of each declaration (`queues/queue_groups.ts`) are up to date. The "census" counts
-   * the keys that the shard owns (`key_index/key_census.ts`).
+   * Makes a step of both counts. Call it on every tick, even without a split: `heads.groups` also
+   * has the sums over the queues of each declaration, which would otherwise be outdated.
    */
   advanceCensus(): void {
     const { index: { census }, queueReader } = this.#store;

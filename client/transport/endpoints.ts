@@ -1,6 +1,20 @@
 /**
- * Makes the calls that don't go through the pipeline, each at the node that `node_choice.ts`
- * chooses, and repeats them as `retry.ts` decides.
+ * Makes the calls that don't go through the pipeline, and repeats them after failures. `call` and
+ * `write` send one request, and `write` adds a write id, so that the store applies the request only
+ * once. Both build on `retry`, which also takes other kinds of attempt, such as the stream of a
+ * list. A call goes through these steps:
+ *
+ * 1. `#admit` starts the call's timeout, the `Deadline`.
+ * 2. If the call needs a _slot_, `#inSlot` waits until few enough calls are in flight (`slots.ts`).
+ * 3. `#retry` chooses a node, with the methods of `node_choice.ts`. A read goes to the node that
+ *    `readerOf` names, if any. Otherwise, the call goes to the _current_ node, which is the leader
+ *    if possible. If there is no current node, the call waits for a search.
+ * 4. A write states a recent index of the log, its `position` (`log_positions.ts`). If that index
+ *    is too old, the client first asks the node for a newer index.
+ * 5. The attempt runs. Its timeout doubles with each attempt, but never exceeds the call's time.
+ * 6. After a `DkvError`, `afterFailure` (`retry.ts`) decides whether to avoid the node, and whether
+ *    to fail, or to pause and go back to step 3. It also tracks `maybeApplied`: whether an attempt
+ *    of a write may have taken effect. A call that fails in that state throws OUTCOME_UNKNOWN.
  *
  * @module
  */
@@ -62,10 +76,7 @@ export interface RetryOptions extends CallOptions {
 
 /** Options of the retries of a write that has a write id. */
 interface WriteOptions extends RetryOptions {
-  /**
-   * The newest index that the client knows of the log that the write goes to (`log_positions.ts`).
-   * If that index is too old, the client asks for a newer index before an attempt.
-   */
+  /** The newest index that the client knows of the log that the write goes to. */
   readonly position?: LogPosition;
 }
 

@@ -8,6 +8,31 @@
  * advance, so that it can write on a full disk. A new _salt_ makes all frames of a segment invalid
  * (`journal_salt.ts`).
  *
+ * `journal.ts` moves a segment through three states:
+ *
+ * ```text
+ *   create ──▶ spare ── take ──▶ has frames ── release ──▶ released ──▶ delete
+ *                ▲                                            │
+ *                └─────────────────── reuse ──────────────────┘
+ * ```
+ *
+ * Before each frame, the journal calls `refill`, and then `take` if the frame doesn't fit into the
+ * current segment. At the pace "background", both may say that the frame must wait, and the journal
+ * tries again after `onSynced`. The journal calls `startChores` after it has begun a frame's sync,
+ * after a release, and after each `onSynced`. `startChores` and `refill` choose the first chore
+ * that applies:
+ *
+ * 1. Reuse the oldest released segment if spares are wanted (`SPARES_MIN`), and the segment has at
+ *    most twice the usual size. Otherwise delete that segment.
+ * 2. If the reserve is incomplete, extend the last spare if it can still grow, or else a new spare.
+ *    If that finds the disk full, `isFull` suspends this rule, and `refill` lets frames pass, until
+ *    `reserve` is called.
+ *
+ * A spare is deleted if it is too short for the next frame and another spare follows, or if `trim`
+ * finds that the reserve doesn't need it.
+ *
+ * A chore is a generator that yields at each of its syncs, so the same code serves both paces:
+ *
  * ```text
  *   create   make the file, sync the folder, write the salt, sync the file
  *   extend   append zeros, sync the file

@@ -1,10 +1,18 @@
 /**
  * The leader's work when many things are due at once: timers of queues, such as the next
  * occurrences of schedules, or the ends of TTLs. One log entry runs only some of the due timers,
- * and deletes only one batch of expired keys. So the leader proposes the command `expire` again and
- * again, until nothing is left. Each such command is a _step_ of a series (`step_series.ts`).
- * Otherwise, a group without writes would get only one entry in each tick, and its schedules would
- * lose occurrences.
+ * and deletes only one batch of expired keys. Without this module, a group without writes would get
+ * only one entry in each tick, and its schedules would lose occurrences.
+ *
+ * So the leader proposes the command `expire` again and again. A _step_ here is one such command,
+ * and not a part of a paused command. `StepSeries` (`step_series.ts`) keeps one step in the log at
+ * a time. On each tick, and as soon as a step has succeeded, the first rule that applies decides:
+ *
+ * 1. If a timer is due, and the store isn't in the middle of a log entry (`isPaused`), the leader
+ *    proposes a step. Each entry runs timers before its commands, so `expire` serves timers, too.
+ * 2. If the disks have no room even for deletes, the series waits (`isPausing`), because the store
+ *    then deletes no expired keys.
+ * 3. If expired keys or leases are left (`expiry.isBehind`), the leader proposes a step.
  *
  * @module
  */
@@ -28,14 +36,11 @@ export function timerSteps(options: TimerStepsOptions): StepSeries {
     const { timers, wallTimeMs, isPaused } = store();
     return timers.dueWallMs <= wallTimeMs && !isPaused;
   };
-  // Each entry runs timers before its commands, so `expire` serves both.
   const nextStep = () =>
     isTimerDue() || store().expiry.isBehind
       ? { type: "expire" } as const
       : null;
   return new StepSeries(options, nextStep, {
-    // While the disks have no room even for deletes, the store deletes no expired keys. A step is
-    // then of use only for the timers.
     get isPausing() {
       return leadership.lacksDeleteRoom && !isTimerDue();
     },

@@ -1,6 +1,20 @@
 /**
- * The ports of a node, with its certificate. They open before the node has loaded its data or has
- * joined its cluster, because health checks, metrics and starting peers need answers meanwhile.
+ * The ports of a node, with its certificate: the gRPC port, which also answers some plain HTTP, and
+ * an optional HTTP port (`../server/node_routes.ts`). They open before the node has loaded its data
+ * or has joined its cluster, because health checks, metrics and starting peers need answers
+ * meanwhile. `node.ts` takes them through these stages:
+ *
+ * 1. `listen` opens the ports. The gRPC calls of clients wait for the APIs. If the start takes
+ *    long, `listen` or `node.ts` calls `setNotReady` without `isBrief`, and the server then refuses
+ *    these calls with NO_LEADER. The HTTP APIs respond with 503, and the metrics lack the figures
+ *    of the databases.
+ * 2. The node has loaded its data, so `host()` is no longer null. The readiness and the metrics now
+ *    come from that object (`cluster/host.ts`), which has the replicas and the peers.
+ * 3. `openApis` sets `apis`, and `node.ts` ends the start with `setNotReady(null)`. The waiting
+ *    calls are served, and the HTTP APIs work.
+ *
+ * The server and the routes are made once, in the constructor. So their callbacks look up `host()`
+ * and `apis` on each use, and have an answer for the time when these are null.
  *
  * @module
  */
@@ -70,7 +84,6 @@ export class Ports {
     this.#options = options;
     this.#certificate = options.certificate;
     this.server = this.#makeServer();
-    // With `isBrief`, calls wait for the APIs instead of being refused.
     this.server.setNotReady(`${options.id} is starting`, { isBrief: true });
     this.#http = this.#makeRoutes();
   }

@@ -1,16 +1,31 @@
 /**
- * Discards old versions in two stages. A command in the log raises the compact revision, which
- * makes the older revisions unreadable on all replicas at once. Each replica then removes the
- * versions from its key index and its disk in small steps, whenever it has time.
+ * Discards old versions in two stages. First, a command in the log calls `compact`, which makes the
+ * older revisions unreadable on all replicas at once. Later, each replica calls `removeCompacted`
+ * again and again, whenever it has time (`cluster/group/compaction.ts`), to remove the versions
+ * from its key index and its disk. A _removal_ is one such pass over the versions.
  *
- * A _removal_ is one such pass over the versions. Two fields of the store's state track it.
- * `physicalRevision` is the compact revision up to which the current or the last removal goes.
- * `physicalPosition` is the position at which the current removal continues: 1 at its start, and 0
- * while no removal is under way.
+ * These fields of the store's state track both stages. The last three differ between replicas:
  *
- * A watch may start at a compacted revision if its keys haven't changed since, but never before
- * `watchableRevision`, the revision of the last manual compaction. A removed delete leaves no row,
- * so `removedDeletes` keeps a _summary_ of the deletes that such a watch could miss.
+ * | Field               | Meaning                                                                |
+ * | ------------------- | ---------------------------------------------------------------------- |
+ * | `compactRevision`   | The oldest revision that can be read.                                  |
+ * | `watchableRevision` | The revision of the last manual compaction. No watch starts before it. |
+ * | `physicalRevision`  | The revision up to which the current or the last removal goes.         |
+ * | `physicalPosition`  | Where the removal continues: 1 at its start, 0 if none is under way.   |
+ * | `removedDeletes`    | A _summary_ of the removed deletes from `watchableRevision` on.        |
+ *
+ * A removal goes through these phases:
+ *
+ * 1. It sets `physicalRevision` to the compact revision, or to an older pinned revision, and the
+ *    key index forgets the versions that were replaced by then. A later compaction doesn't change
+ *    that goal, but waits for the next removal.
+ * 2. The key index lists the positions of the obsolete rows (`obsoleteRows`). Each call takes some
+ *    of these positions, and removes their rows. While the key index is behind with its merges, a
+ *    call works on a merge instead.
+ * 3. The key index frees the pages of that list, and `physicalPosition` returns to 0.
+ *
+ * A watch may start between `watchableRevision` and `compactRevision` if its keys haven't changed
+ * since. A removed delete leaves no row, so such a watch could miss the delete without the summary.
  *
  * @module
  */
