@@ -1,8 +1,28 @@
 /**
- * A complete local copy of the keys with a prefix, which a feed (`feed.ts`) keeps up to date.
+ * A complete local copy of the keys with a prefix. One feed for each shard (`feed.ts`) keeps the
+ * copy up to date, through the callbacks in the mirror's constructor:
  *
- * No watch delivers the renewal of a TTL. So the mirror reads a key again shortly before its TTL
- * ends, and after its own client has written the key.
+ * 1. The feed opens a watch, and calls `load`, which replaces all keys of that feed at once.
+ * 2. The feed calls `apply` with the changes of whole revisions.
+ * 3. The feed regularly has a node _confirm_ that the watch has missed nothing. The mirror is
+ *    _fresh_ while the last confirmation of each feed is younger than `staleMsMax`.
+ *    `Mirror.open` returns once all feeds are confirmed.
+ * 4. If the watch or the load fails, the feed calls `lose`, and begins again at 1, unless the
+ *    database was replaced.
+ *
+ * What a read of the mirror does depends on the first of these cases that applies:
+ *
+ * ```text
+ *   closed    the mirror or its client is closed                    throws CANCELLED
+ *   refused   a feed has a lasting error, and hasn't loaded since   throws that error
+ *   stale     not fresh, or the reread of a TTL has failed          returns what the mirror has
+ *   current   otherwise                                             the same; `isStale` is false
+ * ```
+ *
+ * No watch delivers the renewal of a TTL. So the mirror _rereads_ a key with a TTL shortly before
+ * the TTL ends, and after its own client has written the key. The mirror renews nothing itself:
+ * `#renew` only learns of renewals. Reads leave out a key whose TTL has ended, even before the feed
+ * has delivered its delete.
  *
  * @module
  */
@@ -316,8 +336,15 @@ export class Mirror implements Disposable {
   }
 
   /**
-   * Reads keys again to learn their current TTLs. It ignores a newer value: only the feeds change
-   * values, because otherwise the mirror could show a part of a transaction.
+   * Reads keys again to learn their current TTLs. Only the feeds change values, because otherwise
+   * the mirror could show a part of a transaction. So an answer is ignored if a feed has changed
+   * the key meanwhile. Otherwise:
+   *
+   * - The same version: the mirror takes over its deadline.
+   * - Another version: nothing changes until the feed delivers that version.
+   * - No key: the key can't be renewed any more, so it isn't read again. The event of its expiry
+   *   may take a while.
+   * - A failed read: the key becomes unverified, and is read again in the next round.
    */
   async #reread(names: readonly string[]): Promise<void> {
     const { prefix, shards, staleMsMax: timeoutMs } = this.#feeds;
@@ -347,7 +374,6 @@ export class Mirror implements Disposable {
         const { value } = item.entry;
         this.#set(name, { ...item, entry: new Entry({ ...entry, value }) });
       }
-      // The key can't be renewed any more, but the event of its expiry may take a while.
       if (entry === null) {
         this.#expiring.delete(name);
         this.#unverified.delete(name);

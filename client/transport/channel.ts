@@ -2,6 +2,27 @@
  * A connection to one node and the calls on it, whatever carries them: `socket_channel.ts` speaks
  * gRPC, and `fetch_channel.ts` gRPC-Web. The rest of the client knows only this module.
  *
+ * A _call_ here is one gRPC call on one node, such as an attempt or the stream of a pipeline.
+ * Nothing in this module retries. A call goes like this:
+ *
+ * 1. `connections.ts` provides the node's current {@linkcode Channel}, or creates a new channel if
+ *    the current channel isn't usable. A channel takes calls even before it is established.
+ * 2. `Channel.call` starts a {@linkcode ClientCall}. Its owner sends messages with `send` or
+ *    `queue`, and then calls `end`.
+ * 3. The subclass passes the responses to `receive`, which calls the owner's handlers.
+ * 4. The first of these events ends the call. All but `cancel` call `onEnd`:
+ *    - The node sends its status, the connection fails, or the signal is aborted.
+ *    - `timeoutMs` passes. A call with `onProgress` can get more time while the connection delivers
+ *      responses that may be ahead of its own response.
+ *    - The node's _heartbeats_, which are empty messages, stop for more than `SILENT_TICKS_MAX`
+ *      ticks (`silence.ts`). A call whose timeout is at most that long asks for no heartbeats.
+ *    - The owner calls `cancel`.
+ *
+ * The client _retires_ a channel that it no longer wants, for example because its heartbeats have
+ * stopped: the channel's calls go on, and new calls get a new channel. `socket_channel.ts` has the
+ * states of a connection. Over `fetch`, the runtime manages the connections, so `retire` does
+ * nothing.
+ *
  * @see docs/decisions.md#the-client-library-speaks-grpc-itself
  * @module
  */

@@ -4,6 +4,11 @@
  * listener (`store/queues/listeners.ts`). So a stream only reads what its replica has applied, on
  * any node, and losing the stream loses nothing.
  *
+ * Both streams run the same loop on a `QueueChanges`: `next` waits until the queue may have
+ * changed, `read` waits until the client has taken enough of its earlier responses and then reads
+ * the replica's present state, and the stream sends what is new. So several changes can result in
+ * one response.
+ *
  * @module
  */
 
@@ -50,9 +55,23 @@ export function messagesBytes(messages: readonly api.QueueMessage[]): number {
 }
 
 /**
- * Serves a call of `Listen`. The first response has no messages. The field `exhausted` of a
- * response is set while the shard has more messages than a listener without `prefetch` has capacity
- * for (`ListenResponse` in kvstore.proto).
+ * Serves a call of `Listen`. The store knows a listener by its lease, and remembers the random
+ * number of the listener's current stream.
+ *
+ * 1. The command `listen` registers the listener with this stream.
+ * 2. The first response has no messages, but the time of the store.
+ * 3. Each further response has the messages that the store has handed to the listener since the
+ *    last response. `sentThrough` is the number of the last delivery that was sent.
+ * 4. The stream ends normally if the client cancels it or the listener has left. It fails if the
+ *    lease has ended, if another stream has taken over, or if its watch fails.
+ * 5. If the store may still count on this stream (`mayBeListening`), the command `pauseListener`
+ *    keeps the store from giving further messages to a program that may be dead. If that write
+ *    fails, the messages become free when the listener's lease ends.
+ *
+ * A listener for all tenants may set a _capacity_: how many messages it wants to hold at once in
+ * this shard. For such a listener without `prefetch`, the field `exhausted` has that capacity while
+ * the shard has further messages for the listener. Each change of the field causes a response, even
+ * without messages (`ListenResponse` in kvstore.proto).
  */
 export async function* listen(
   target: QueueCall,
@@ -114,8 +133,6 @@ export async function* listen(
       yield unsent;
     }
   } finally {
-    // Pauses the listener, so that the store gives no further messages to a program that may be
-    // dead. If that write fails, the messages become free when the listener's lease ends.
     if (mayBeListening) {
       service.write(
         { type: "pauseListener", queue, lease, stream, sentThrough },
@@ -137,6 +154,16 @@ function timeMsOf(changes: QueueChanges): number {
  * An id can name several messages, one after the other, and later messages have higher _numbers_.
  * `since` is the number of the newest message with the id when the call begins, so the end of an
  * older message doesn't end the stream.
+ *
+ * The _end_ is the message as it was when it completed or died. The store may remove the message in
+ * the same log entry, so `messageWaiters` keeps a copy. The stream reads that copy if there is one,
+ * and otherwise the store. It responds with the first of these that applies:
+ *
+ * 1. No message, if there is none. That ends the stream.
+ * 2. Only the progress, if the message has one, and the client already has this message in this
+ *    state and delivery.
+ * 3. The message, without its value if the client has that value. A completed or dead message ends
+ *    the stream.
  */
 export async function* watchMessage(
   target: QueueCall,
@@ -188,8 +215,7 @@ export async function* watchMessage(
     return { messages: [{ ...message, value }], hasSameValue };
   }
 
-  // The _end_ is the message as it was when it completed or died, which `messageWaiters` keeps. It
-  // is sent even if the shard has split since then, or the node was cut off.
+  // The end is sent even if the shard has split since then, or the node was cut off.
   while (!isOver) {
     const hasNews = await changes.next().catch((error) => {
       if (messageWaiters.endFor(waiter) === undefined) throw error;

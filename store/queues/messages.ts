@@ -11,10 +11,27 @@
  *      └──────────retry────────── dead ◀─────────────┘ it fails or crashes once too often
  * ```
  *
- * Messages with the same ordering key run one after the other: all but the first are blocked.
+ * Messages with the same ordering key run one after the other: all but the first are blocked. A
+ * message skips `blocked` and `delayed` if it has nothing to wait for. These files move it on:
+ *
+ * ```text
+ *   queues.ts            becomeDue                  delayed to ready, by a timer
+ *                        deliver                    ready to running, at the end of a log entry
+ *   listeners.ts         complete, fail, takeBack   a finish ends the delivery
+ *                        release, takeBack          the store takes a message from its listener
+ *   change_messages.ts   promote, retry,            a program or an operator changes messages
+ *                        remove, clear
+ * ```
  *
  * An enqueue with `rerun` may name the id of a running message. The new message is then blocked as
- * that message's "rerun", and replaces it when the delivery ends, however it ends.
+ * that message's _rerun_. When a delivery ends, these rules apply in order:
+ *
+ * 1. If `succeed` has made the success final while the handler still ran, the delivery counts as
+ *    completed, even if it then fails or its listener is lost. But `clear` just removes it.
+ * 2. If the message has a rerun, the rerun replaces the message, however the delivery has ended.
+ * 3. A completed message goes to `kept_messages.ts`. A failed message waits for its retry, or dies
+ *    if it has no retry left or its listener gives up. A released message is ready again at its
+ *    former place, or dies after `CRASHES_MAX` crashes.
  *
  * A message has three parts (`proto/entry.proto`). Its _body_ is what the enqueue wrote, such as
  * the payload. Its _note_ has the errors, the progress and the result that handlers have reported.
