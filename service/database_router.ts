@@ -2,12 +2,20 @@
  * Finds the service for a database. Every node accepts requests for every database, but has the
  * data of only some: it passes the other requests on to a node that has it.
  *
- * A replica that the catalogue places on a node may be absent there: it is still loading, or was
- * set aside as damaged. That node passes the request on again. A request names the nodes that it
- * has passed, so it never travels in a loop.
+ * An ordinary call uses the router in this order:
  *
- * A replica whose link to the leader is broken counts as absent, too. The node that serves in its
- * place is a _detour_ (`cluster/group/detours.ts`).
+ * 1. `proxyTo` names the node to which the call is passed on, if there is one. Its docstring has
+ *    the rules. That node asks its own router, and may pass the call on again. The call's `Hop`
+ *    names the nodes that it has passed, so it never travels in a loop.
+ * 2. If the call stays here although this node can't serve it yet (`expectsReplica`), it waits in
+ *    `waitForReplica`: until the replica has opened, or the node has connected to another replica,
+ *    for at most `requestTimeoutMs`. Only etcd's calls that require a leader fail at once.
+ * 3. `serviceOf` returns the service of this node's replica, or throws the reason why there is
+ *    none. `errorFor` corrects that error if the client's database has been replaced.
+ *
+ * A replica that the catalogue places on a node may be absent there: it is still loading, or was
+ * set aside as damaged. A replica whose link to the leader is broken counts as absent, too. The
+ * node that serves in its place is a _detour_ (`cluster/group/detours.ts`).
  *
  * When a replica gets a detour, its open pipelines, streams of renewals and etcd's waits for locks
  * move to that node. Watches and pending requests end, and their clients call again. Only etcd's
@@ -15,12 +23,7 @@
  *
  * While a replica moves from one node to another, both nodes pass new calls on to the group's
  * replicas that stay. Such a call carries the _epoch_, or version of the catalogue, in which the
- * receiving replica was placed. A node whose catalogue is older refuses the call, and the client
- * retries.
- *
- * If no node is left to pass a call to, the call waits until the replica has opened, or the node
- * has connected to another replica, for at most `requestTimeoutMs`. Only etcd's calls that require
- * a leader fail at once.
+ * receiving replica was placed.
  *
  * The name of a shard, such as `events#2/4/2`, has the shard's number, how many shards the client
  * knows, and the _base_: the number of shards at creation (`proto/formats/shard_layout.ts`).
@@ -252,14 +255,25 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
   /**
    * The node to which a request for a database must be passed on. Null if this node serves the
    * request, or if no other node can; {@linkcode serviceOf} then throws the reason. `hop` is null
-   * for a request that comes directly from its client.
+   * for a request that comes directly from its client. The first rule that applies decides:
+   *
+   * 1. A request that needs a newer epoch than this node has is refused. An older catalogue may
+   *    lack a new database, or have a deleted database with the same name.
+   * 2. A request for an unknown database or shard stays here.
+   * 3. If this node's replica has a detour, the request goes there.
+   * 4. If the replica has wrong data, or its disk takes no more log entries, the request goes to
+   *    the leader.
+   * 5. A voter has the data, so it serves the request. The exception is a request directly from a
+   *    client while the voter is moving away.
+   * 6. The request goes to the best replica on a connected node (`#betterReplica`).
+   *
+   * No rule chooses a node that has already passed the request on.
    *
    * @throws {DkvError} NO_LEADER, after which clients retry, if the request needs a newer catalogue
    */
   proxyTo(name: string, hop: Hop | null): ProxyTarget | null {
     const { nodeId, catalogue } = this.#options;
     const { epoch } = catalogue();
-    // An older catalogue may lack a new database, or have a deleted database with the same name.
     if (hop !== null && hop.epoch > epoch) {
       const text =
         `The catalogue of ${nodeId} is stale: it has epoch ${epoch}, and the request needs ${hop.epoch}`;
@@ -270,11 +284,9 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     const service = this.#services.get(group);
     const detour = this.#detourOf(group, hop?.via);
     if (detour !== undefined) return this.#target(detour, { group, hop });
-    // This replica has wrong data, or its disk takes no more log entries.
     if (service?.isDiverged || service?.isDiskExhausted()) {
       return this.proxyToLeader(group, hop);
     }
-    // A voter has the data, so it serves a call that was passed on, even if it is moving away.
     if (hop !== null && service?.isVoter) return null;
     const replica = this.#betterReplica(group, hop?.via);
     return replica

@@ -13,6 +13,22 @@
  *        └─ the watch failed ┘  └────────────────────────────────────────┘
  * ```
  *
+ * `Feeds` has one `Feed` for each shard. Each feed goes through this loop by itself, and passes its
+ * changes to the `Copy`, which is the cache or the mirror. A feed is in one of two states:
+ *
+ * - _Fresh:_ until `freshUntilMs`, which is `staleMsMax` after the request of the last confirmation
+ *   that has succeeded. The copy is fresh while all its feeds are.
+ * - _Stale:_ before the first confirmation, and after that time. A feed also becomes stale at once
+ *   if its watch fails, or if `catchUp` gives up. The next confirmation makes it fresh again.
+ *
+ * A program must read its own writes, so the client tells `Feeds` of them (`track`). After a write,
+ * the copy can call `catchUp`, which ends the pause and waits for a confirmation that is requested
+ * after that call. If none comes before the write's timeout or abort, or before the feed's
+ * freshness ends, `catchUp` gives up. So afterwards, the copy either has the write or is stale.
+ *
+ * When a shard splits, `Feeds.replace` gives each successor a feed, which takes over the old feed's
+ * `freshUntilMs`.
+ *
  * Opening, loading and confirming take three round trips. So while its first watch opens, a feed
  * also lists the keys. If one call returns them all, they are the copy, and that linearizable read
  * counts as the first confirmation.

@@ -1,18 +1,24 @@
 /**
- * Keeps log entries for the members that a snapshot was made for, until they have caught up.
- *
- * A _hold_ here keeps log entries for one such member, and is unrelated to the holds of the
- * history. `housekeeping.ts` asks this module how much of the log to drop.
+ * Decides how much of its log a replica drops. `housekeeping.ts` regularly asks
+ * `LogRetention.target`, whose docstring has the rules in order of precedence.
  *
  * Usually, only the newest applied entries stay in the log: at most `catchUpEntries`, and at most
  * `catchUpBytesMax`. Sending a snapshot may take longer than writing that many entries. The entries
  * after the snapshot would then be gone by the time it is installed, and the member would need one
- * snapshot after another.
+ * snapshot after another. So a _hold_ keeps these entries. It is unrelated to the holds of the
+ * history.
  *
  * ```text
  *   ──[ dropped ········ | kept for the member ········ | kept for every follower ]── applied index
- *                snapshot was made here              `target`
+ *                snapshot was made here              the usual limit
  * ```
+ *
+ * 1. While the leader offers a snapshot, it calls `hold` again and again. It also asks the other
+ *    replicas to do so, since any of them may be the next leader.
+ * 2. Each time that the leader asks `target`, it repeats that request for each hold in `held`. A
+ *    follower ends a hold if no request has come for `FOLLOWER_HOLD_TICKS_MAX`.
+ * 3. The leader ends a hold once the member has reached the usual limit or has left the group, or
+ *    after `HOLD_TICKS_MAX` without progress and without a call of `hold`.
  *
  * @module
  */
@@ -84,7 +90,7 @@ function beforeLagging(
     .reduce((index, { match }) => Math.min(index, match), Infinity);
 }
 
-/** Decides how much of the log a replica drops. */
+/** The holds of one replica, and the rules for dropping its log. */
 export class LogRetention {
   /** For each member: the index of its snapshot, and the last entry that it is known to have. */
   readonly #held = new Map<
@@ -111,7 +117,28 @@ export class LogRetention {
     return [...this.#held].map(([member, { index }]) => ({ member, index }));
   }
 
-  /** The index up to which the log may be dropped. */
+  /**
+   * The index up to which the log may be dropped. It also ends the holds that are over. Each rule
+   * overrides the rules before it:
+   *
+   * 1. The usual limit: keep the newest `entriesMax` entries, and at most `catchUpBytesMax`, or
+   *    `TIGHT_BYTES` on a tight disk. While a member of a large replica lags, only the bytes count.
+   * 2. Keep the entries of each hold, and the entries after `keptAfter`. With a hold or with
+   *    `keptAfter`, the replica counts as being _copied_.
+   * 3. Drop the applied entries that are _outdated_: the journal has grown by more than
+   *    `logBytesMax` since they were written. On a tight disk, that limit is `TIGHT_BYTES`, or
+   *    `TIGHT_LAG_BYTES_MAX` for a replica that is being copied. The groups of a node share one
+   *    journal, which frees its space from the oldest end. So the old entries of an idle group
+   *    would keep the newer entries of all groups on disk.
+   * 4. On a tight disk, keep the entries of the responding followers that lag by at most
+   *    `TIGHT_LAG_BYTES_MAX`.
+   *
+   * If the log itself is larger than `logBytesMax`, two other rules replace rules 3 and 4:
+   *
+   * 5. Drop at least the oldest quarter of the applied entries, even if a member still needs them.
+   * 6. Unless the disk is tight, drop only about a quarter of `LIMITS.logBytesMax` in one call.
+   *    Deleting gigabytes of the journal at once would block the node.
+   */
   target(
     disk: RetainedLog,
     { progress, entriesMax, keptAfter = Infinity, isTight, tick }: {
@@ -150,8 +177,6 @@ export class LogRetention {
       ? Math.max(LIMITS.logBytesMax, disk.rows.file.bytes)
       : LIMITS.logBytesMax;
     const tightBytes = isCopied ? TIGHT_LAG_BYTES_MAX : TIGHT_BYTES;
-    // The groups of a node share one journal, which frees its space from the oldest end. So the old
-    // entries of an idle group must go, or they would keep the newer entries of all groups on disk.
     const outdated = disk.outdatedIndex(isTight ? tightBytes : logBytesMax);
     if (disk.logBytes <= logBytesMax) {
       const unneeded = Math.max(target, Math.min(outdated, appliedIndex));
@@ -159,11 +184,9 @@ export class LogRetention {
         ? Math.min(unneeded, beforeLagging(disk, progress))
         : unneeded;
     }
-    // The log is too large. Drop at least its oldest quarter, even if a member still needs it.
     const quarter = Math.floor((appliedIndex - firstIndex) / 4);
     const wanted = Math.max(target, firstIndex + quarter);
     if (isTight) return wanted;
-    // Deleting gigabytes of the journal at once would block the node.
     const restBytes = disk.logBytes - LIMITS.logBytesMax / 4;
     const rest = { entriesMax: Infinity, bytesMax: restBytes };
     return Math.min(wanted, disk.beforeNewest(rest));

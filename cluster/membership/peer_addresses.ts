@@ -18,7 +18,21 @@
  *
  * `isRejoined` is true for every member that has joined after the cluster was bootstrapped. An
  * _invitation_ is an entry of the configuration that stands for a node which an operator has added,
- * but which hasn't joined yet.
+ * by its id or by its address alone, but which hasn't joined yet.
+ *
+ * `../host.ts` calls `checkMembers` and `recordStart` at the start. A new node then joins like
+ * this:
+ *
+ * 1. The node connects. The handshake refuses it unless its address is known, or `mayJoin` makes an
+ *    exception.
+ * 2. `admit` checks that the node doesn't use an old or a wrong data directory, and remembers its
+ *    hello until `disconnected`. If necessary, it learns the node's address from the hello.
+ * 3. At the next tick, `update` notices the new address, computes all addresses (`current`), and
+ *    passes them to `onAddresses`. This node then connects to the new node. `update` does the same
+ *    after each change of the configuration.
+ * 4. Every few ticks, `joinConnected` on the leader asks `default` to make the node a member.
+ *
+ * Steps 1 and 2 also apply to each connection from a member.
  *
  * @module
  */
@@ -92,10 +106,7 @@ export class PeerAddresses {
   readonly #hellos = new Map<NodeId, Hello>();
   /** The zone that each node has reported. It stays known while the node is down. */
   readonly #zones = new Map<NodeId, string | null>();
-  /**
-   * An operator can add a node by its address alone, which puts a placeholder member into the
-   * configuration. This maps each placeholder to the node that has connected from that address.
-   */
+  /** For each invitation by address alone, the node that has connected from that address. */
   readonly #invited = new Map<MemberId, NodeId>();
   /**
    * Connected nodes that are in neither the configuration nor the file, with the address in their
