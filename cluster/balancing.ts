@@ -10,8 +10,28 @@
  *   (`cluster/replicas/moves.ts`)
  * ```
  *
- * The leader of `default` also begins automatic splits (`placement/split_advice.ts`), and decides
- * whether a split that has begun will happen (`split/split_coordinator.ts`).
+ * Every node has a `Balancing`, and calls `tick` on every tick and `receive` for every report.
+ * Every node adds up how long the other members are down. The rest happens only on the leader of
+ * `default`, every `DECIDE_TICKS`:
+ *
+ * 1. `#isDecisionDue` skips steps 2 to 4 while nothing changes.
+ * 2. `state` joins the members, the catalogue and the last report about each group.
+ * 3. The balancer decides. Each decision is proposed once, as the group's new list of hosts. The
+ *    first host should lead, so a transfer of leadership only reorders the list.
+ * 4. `placement/split_advice.ts` may name a shard to split, and the leader begins that split.
+ * 5. The leadership of `default` itself goes to the place that an operator has chosen, if any.
+ *
+ * On every tick, that leader also runs `split/split_coordinator.ts`, which decides whether a split
+ * that has begun will happen. A node that stops leading forgets the reports about groups, and
+ * discards its balancer, advisor and coordinator.
+ *
+ * A report about a group is _current_ for `REPORT_TICKS_MAX`. A _dormant_ group is idle, and most
+ * reports leave it out (`replicas/dormancy.ts`), so any report of the same node renews that time.
+ * Without a current report, the balancer sees a group without a leader and without load. The size
+ * and the voters of a group come from its last report, however old.
+ *
+ * During a move, the catalogue lists a group's new replica as `incoming`, and the replicas that the
+ * group is leaving as `former`.
  *
  * @module
  */
@@ -127,10 +147,7 @@ export class Balancing {
   #refusalsLoggedMs: number | null = null;
   /** The last report about each group, by the id of the group. */
   readonly #reports = new Map<string, Report>();
-  /**
-   * By node: the tick of its last report, which also confirms the loads of its dormant groups.
-   * These groups are idle, and most reports leave them out (`replicas/dormancy.ts`).
-   */
+  /** By node: the tick of its last report, which also confirms the loads of its dormant groups. */
   readonly #heardTicks = new Map<HostId, number>();
   /** True if the load of any group has been reported since the last decision. */
   #hasNewLoads = false;

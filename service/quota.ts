@@ -2,9 +2,16 @@
  * Keeps a database within its quota. Each node checks what its own clients send, with the data that
  * it has applied and their writes in flight. So writes through several nodes at once can exceed the
  * quota. The limits of keys and bytes apply to each shard, and count all that the shard stores. The
- * shards on one node share the rate of requests. A write that needs room is also refused while the
- * node has no memory left, or while an administrator has raised an alarm. The entries of secondary
- * indexes count as keys.
+ * shards on one node share the rate of requests. The entries of secondary indexes count as keys.
+ *
+ * `write_queue.ts` takes a write through these steps before it proposes the write:
+ *
+ * 1. It runs the steps of `predictionOf`, which find out what the write adds to indexes.
+ * 2. It looks up the keys of `keysToLookUp` in the store. Both may take long, so they are separate
+ *    from the check, which is synchronous.
+ * 3. `checkWrite` gets both results. It refuses the write, or reserves what the write may add.
+ * 4. When the attempt has ended, in whatever way, the function that `checkWrite` has returned gives
+ *    the reserved room back.
  *
  * Each shard has the whole limit, because shards are on different nodes, and would need a protocol
  * to share one. If each had a fixed part of the quota instead, a split could make a database that
@@ -203,9 +210,18 @@ export class QuotaCheck {
 
   /**
    * Counts a write, and reserves room for it. Returns a function to call when the write has ended,
-   * or null if nothing was reserved. A write that needs no room, such as a delete, is possible even
-   * in a full database. The listeners of queues may go beyond the limits by a _margin_: see
-   * {@linkcode hasMargin}.
+   * or null if nothing was reserved. It refuses the write for the first of these reasons that
+   * applies:
+   *
+   * 1. An administrator has raised an alarm.
+   * 2. The node has no memory left, or the write adds a message and no memory is left for messages.
+   * 3. The rate of requests is exceeded. Repeated writes and the writes of `isExempt` don't count.
+   * 4. The write could exceed the limit of keys.
+   * 5. The write could exceed the limit of bytes.
+   *
+   * Only the rate applies to a write that needs no room (see {@linkcode needsRoom} and
+   * `withOptionalParts`), so a delete is possible even in a full database. The listeners of queues
+   * may go beyond the limits of memory, keys and bytes by a _margin_: see {@linkcode hasMargin}.
    *
    * @throws {DkvError} QUOTA_EXCEEDED
    */

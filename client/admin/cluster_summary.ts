@@ -2,6 +2,14 @@
  * The first line of `dkv status` and of the console: whether the cluster accepts writes, and how
  * many nodes it can lose before it doesn't, or which zones.
  *
+ * The input has one `NodeRow` for each address that the client has asked. The nodes may disagree,
+ * so the best informed status, the _view_, supplies the list of members. `membersOf` gives each
+ * member at most one _problem_, such as `unreachable`, from the view and from the member's `own`
+ * status. A voter without a problem is _complete_. `summaryOf` then chooses one verdict, and names
+ * the problems in its text.
+ *
+ * `upgradeOf` and `timeZoneWarningOf` make two further lines, which don't affect the verdict.
+ *
  * @module
  */
 
@@ -82,7 +90,25 @@ export interface ClusterSummary {
 /** If a node that isn't ready lacks more log entries, the summary shows its progress. */
 const LAG_MAX = 1000;
 
-/** Summarizes the cluster from the status of its nodes. Returns null if no node has responded. */
+/**
+ * Summarizes the cluster from the status of its nodes. Returns null if no node has sent a status.
+ * Without a login, the summary is a node's warning, or says only whether writes are accepted.
+ * Otherwise, the first verdict that applies wins. With these verdicts, `acceptsWrites` is false:
+ *
+ * 1. A node's warning, unless a shard lacks its majority: the next verdicts name the cause of that.
+ * 2. `no majority`: too few voters of `default` are running.
+ * 3. `cannot accept writes`: the view's node refuses writes, or no majority of the voters has room,
+ *    or no node is both ready and has room.
+ * 4. `no majority for SHARD`.
+ *
+ * With the verdicts of `survivalOf`, it is true, and a text about zones may follow:
+ *
+ * 5. `cannot lose another node`, because a node has a damaged file.
+ * 6. `a single node, for development`.
+ * 7. `cannot lose another node`, because the complete voters are at most a bare majority, or else a
+ *    node has no room for a copy, or else a shard has no replica to spare.
+ * 8. `survives the loss of N nodes`.
+ */
 export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const view = viewOf(statuses);
@@ -114,7 +140,6 @@ export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
   const [{ weakestShard, spareReplicas } = view] = informed.filter((status) =>
     status.weakestShard !== ""
   ).sort((a, b) => a.spareReplicas - b.spareReplicas);
-  // A shard without a majority takes precedence over a warning: the texts below name the cause.
   if (warning !== undefined && spareReplicas >= 0) return warning;
   const members = membersOf(rows);
   const problems = problemText(members);

@@ -19,6 +19,10 @@
  * status query. A node _has data_ if it is serving, isn't in doubt, and has a replica of the
  * database. A node without a replica would pass each read on to another node.
  *
+ * The subclass `Endpoints` (`endpoints.ts`) and the pipeline send the requests. They ask `current`
+ * or `nextReader` for a node, and await a _search_, `find`, if there is none. They report a failed
+ * node with `avoid`, and the pipeline reports the leader that a response names with `follow`.
+ *
  * In a Cloudflare Worker, a search belongs to the request that has started it, and would silently
  * end with that request. `keepRequestAlive` and `SHARED_WORK_MS_MAX` (`worker_requests.ts`) deal
  * with that, and have no effect in other runtimes.
@@ -402,6 +406,19 @@ export class NodeChoice {
     });
   }
 
+  /**
+   * The search. It repeats these steps, with a growing pause after each failed round:
+   *
+   * 1. `#probe` queries all nodes, and picks the best node that responds.
+   * 2. If the client must log in, `#logIn` does so at that node, and step 1 follows again at once.
+   *    The status was for an anonymous client, and the user may have another default database, with
+   *    another leader.
+   * 3. The node becomes the current node, even if it knows no leader.
+   *
+   * A caller's timeout doesn't end the search. It fails only if the client is closed, if `#probe`
+   * or `#logIn` throws, after `OUTNUMBERED_ROUNDS_MAX` rounds if most addresses belong to another
+   * cluster, or after `SHARED_WORK_MS_MAX` in a Worker.
+   */
   async #find(): Promise<Endpoint> {
     const endMs = performance.now() + SHARED_WORK_MS_MAX;
     let logins = 0;
@@ -417,8 +434,6 @@ export class NodeChoice {
       const found = await this.#probe();
       if (this.#isClosed) throw closedError();
       if (found !== null && await this.#logIn(found, nextLoginMs())) {
-        // The status was for an anonymous client. The user may have another default database, with
-        // another leader, so the search queries the nodes again.
         if (isAnonymous) continue;
         if (found.serving) this.#reason = null;
         const status = found.lastStatus!;
@@ -464,8 +479,15 @@ export class NodeChoice {
   }
 
   /**
-   * One round of a search: queries all nodes at once. It returns the leader if possible, then a
-   * node that was not avoided recently, then any node that responds; null if none does.
+   * One round of a search: queries all nodes at once, and returns the responding node with the
+   * highest rank; null if none responds. The leader has rank 2, a node that knows a leader 1, and
+   * any other node 0. A node that was avoided within `AVOID_MS` loses 3, and so comes after all
+   * others. The round ends at the first of these moments:
+   *
+   * - A node with rank 2 responds.
+   * - `PREFER_LEADER_MS` have passed since the response of a node that wasn't avoided.
+   * - An avoided node has responded, and the round has lasted `PROBE_MS`.
+   * - No query is under way anymore.
    *
    * @throws {DkvError} CONFIG_INVALID if the program has no permission to connect to one of the
    *   nodes, because it would fail later, when it needs that node; or if no node responds, and one

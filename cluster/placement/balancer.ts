@@ -6,10 +6,14 @@
  *   If it replaces the leader's replica, the leadership goes to the new replica.
  * - `transferLeadership`: another replica of a group becomes its leader.
  *
- * Repairs come first, and then the places that operators have chosen for leaders. Then the balancer
- * makes the nodes more even (`planned_cluster.ts`), and prefers transfers, which copy nothing. To
- * avoid moves that would soon be undone, it acts only on nodes that have had too much or too little
- * for a while, and then doesn't move the same group for a while.
+ * One call of `decide` builds a model of the cluster (`planned_cluster.ts`), and enters each
+ * decision there, so that the later decisions see it. It has three phases:
+ *
+ * 1. `repairReplicas` mends groups whatever the load, the most urgent of the `REASONS` first.
+ * 2. `#placeLeader` brings leaders to the places that operators have chosen for them.
+ * 3. `#balance` makes the nodes more even, and prefers transfers, which copy nothing. To avoid
+ *    moves that would soon be undone, it acts only on nodes that have had too much or too little
+ *    for `unevenMs`, and then doesn't move the same group for `restMs`.
  *
  * Like the Raft core, it has no clock, no random numbers and no I/O. What it remembers between two
  * calls only delays decisions, so a new leader can begin without it.
@@ -17,11 +21,24 @@
  * A _draining_ node is a node from which an operator wants all replicas moved away. A group's
  * _former_ replicas are the replicas that it is moving away from, which may still be members.
  *
- * In the model (`planned_cluster.ts`), a group's `hosts` are where the catalogue wants replicas,
- * its `voters` are the hosts that vote now, and its `replicas` are the nodes of the `hosts` that
- * still exist. A group `isFixed` if it gets no further transfer or balancing move in this call. A
- * node `isAvailable` if it is up, has disk space and isn't draining. It `mustLeave` if it is
- * draining or has been down for long. Its `amounts` are its load, bytes, replicas and leaders.
+ * In the model, a group's `hosts` are where the catalogue wants replicas, its `voters` are the
+ * hosts that vote now, and its `replicas` are the nodes of the `hosts` that still exist. A group
+ * `isFixed` if it gets no further transfer or balancing move in this call. A node `isAvailable` if
+ * it is up, has disk space and isn't draining. It `mustLeave` if it is draining or has been down
+ * for long. Its `amounts` are its load, bytes, replicas and leaders. The _conflicts_ of replicas
+ * are a penalty for the machines and zones that they share (`placement.ts`).
+ *
+ * A move from the _source_ c to the _target_ d passes these states (`cluster/replicas/moves.ts`):
+ *
+ * ```text
+ *                      hosts   voters  hasFormer  isMoving
+ *   before             a b c   a b c   no         no
+ *   d copies the data  a b d   a b c   yes        yes
+ *   d has replaced c   a b d   a b d   yes        yes
+ *   after              a b d   a b d   no         no
+ * ```
+ *
+ * A group that only gains a replica `isMoving`, too, but has no former replica.
  *
  * @module
  */
@@ -329,19 +346,14 @@ function emptiestFirst(
 
 // ---------------------------------------------------------------- repairs
 
-// The functions below decide which groups need a replica on another node, whatever the load. The
-// reasons, from the most urgent:
-//
-// 1. a node has lost its disk, or is down for long
-// 2. the group has fewer or more replicas than it should
-// 3. a node is draining
-// 4. two replicas share a machine or a zone, although the cluster has enough machines or zones
-//
-// A group without a majority can't change its members. It waits until its nodes return.
-
 /**
- * The reasons for a repair, the most urgent first: a replica is lost, the group has the wrong
- * number of replicas, a node is draining, or replicas should be further apart.
+ * The reasons for a repair, the most urgent first:
+ *
+ * 1. `lost`: a node has lost its disk, was removed or is down for long, or a move has failed.
+ * 2. `count`: the group has fewer or more replicas than it should.
+ * 3. `drain`: a node is draining.
+ * 4. `apart`: replicas share a machine or a zone, although the cluster has enough machines or
+ *    zones.
  */
 const REASONS = ["lost", "count", "drain", "apart"] as const;
 type RepairReason = typeof REASONS[number];
@@ -357,7 +369,22 @@ interface Problem {
 
 type Need = Problem & { readonly planned: PlannedGroup };
 
-/** Decides on the most urgent repairs, as many as the limits allow. */
+/**
+ * Decides on the most urgent repairs, as many as the limits allow. A group without a majority can't
+ * change its members, so it waits until its nodes return.
+ *
+ * Each group has at most one need: from `failedMove` if the group is moving, and otherwise from
+ * `needOf`. After a failed move, `from` is the target of that move. The first rule that applies
+ * decides:
+ *
+ * 1. The group has too many replicas, and no former replica: `from` is dropped.
+ * 2. `chooseTarget` finds a node: that node gets a replica, in place of `from` if there is one. If
+ *    the node is busy with other copies, the repair waits for a later call. If the failed move only
+ *    added a replica, `from` is just dropped, because the catalogue doesn't allow redirecting such
+ *    a move. A later call then adds another replica.
+ * 3. No node can take the replica: `withoutTarget` undoes a move to a node that is down or gone,
+ *    and drops a replica on a removed node. Any other need waits.
+ */
 function repairReplicas(
   cluster: PlannedCluster,
   limits: BalancerOptions,
@@ -379,8 +406,6 @@ function repairReplicas(
     if (!isSurplus && cluster.copyBytes >= limits.repairBytesMax) break;
     const to = isSurplus ? null : chooseTarget(cluster, need, isReady);
     if (to !== null && !isReady(to)) continue;
-    // If a group was getting an additional replica and that move has failed, the catalogue only
-    // allows dropping the new replica, not redirecting it. A later call then adds another.
     const isGrowing = planned.isMoving && !group.hasFormer;
     const hosts = to === null && !isSurplus
       ? withoutTarget(cluster, need)

@@ -1,7 +1,9 @@
 /**
  * etcd's `Lock` and `Election` services.
  *
- * Each lock or election is a queue (`service/locks.ts`) of the keys `NAME/LEASE`, as in etcd.
+ * Each lock or election is a queue (`service/locks.ts`) of the keys `NAME/LEASE`, as in etcd. The
+ * oldest key holds the lock, or is the election's `leader`, which has nothing to do with Raft.
+ * `Lock` and `Campaign` both wait in `acquire`, and `Unlock` and `Resign` delete the key.
  *
  * A call keeps waiting through changes of the Raft leader and through compactions. If its database
  * moves to other nodes, the call is passed on to one of them. If it ends without the lock, it
@@ -198,7 +200,24 @@ async function followReplica(
 
 // ------------------------------------------------------------------ the queue
 
-/** Enters the queue, and resolves when the key is first in it. A lock has null as its value. */
+/**
+ * Enters the queue, and resolves when the key is first in it. A lock has null as its value.
+ *
+ * 1. Checks the permission to read the queue. If the request names no lease, grants a lease, and
+ *    renews that lease until the call ends.
+ * 2. `candidate.enter` creates the key, or takes it over from an earlier call with the same lease.
+ * 3. `waitUntilFirst` waits for the keys ahead. If the call's own key disappears, as when its lease
+ *    expires, the call fails with `sessionExpired`.
+ * 4. `candidate.hold` notes on this replica that the lock was granted, and when.
+ *
+ * After an error in step 2 or 3, the first rule that applies decides:
+ *
+ * 1. The step is repeated if the error is transient, unless the replica has a detour (see
+ *    `followReplica`). But the first attempt of step 2 is repeated after OUTCOME_UNKNOWN and after
+ *    no other error: the key may then be in the queue, so the call persists like a call that waits.
+ * 2. If `followReplica` passes the call on, the key keeps its place for the call on the other node.
+ * 3. `candidate.leave` deletes the key, unless another call may rely on it, and the call fails.
+ */
 async function acquire(
   request: etcd.LockRequest & { value: Uint8Array | null },
   context: EtcdContext,
@@ -224,8 +243,6 @@ async function acquire(
   const limits = { signal, givesUp: () => context.service.detours.length > 0 };
   try {
     const attempt = () => candidate.enter(request.value, signal);
-    // After an unknown outcome, the key may be in the queue, so the call persists like a call that
-    // waits. After any other error, this node doesn't repeat the first attempt.
     const place = await attempt().catch((error) => {
       if (!hasCode(error, "OUTCOME_UNKNOWN")) throw error;
       return persist(attempt, limits);

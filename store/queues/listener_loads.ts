@@ -8,12 +8,30 @@
  * - A message's _head_ is the small part of it that stays in memory (`head.ts`). The head of a
  *   running message names its listener as its `holder`.
  * - A _suspect_ is a message whose listeners were lost several times, so it may be what crashes
- *   them. A listener _isolates_ a suspect by getting no further message while it holds the suspect
- *   (`hand_out.ts`).
+ *   them. A listener _isolates_ a suspect by getting no further message while it holds the suspect.
+ *   The suspect's head then has `isAlone`.
  * - A listener for all tenants divides its handlers among the shards. Its _capacity_ in a shard is
  *   how many messages it wants to hold from that shard, counted in _credits_ (`capacities.ts`).
- * - A message is _planned_ once the current hand-out has chosen its listener. It counts for that
- *   listener at once, so that the next choice sees the new load.
+ *
+ * The class keeps the facts, and a _load_ for each listener, which is derived from the facts.
+ * `file`, `unfile` and `setCapacity` change the facts at once, but only mark the load as stale. One
+ * hand-out (`hand_out.ts`) uses the loads like this:
+ *
+ * 1. `refresh` computes each stale load anew from the facts.
+ * 2. `leastBusy` names a listener, and the hand-out chooses messages for that listener.
+ * 3. `plan` or `planAlone` adds these _planned_ messages to the load, so that the next choice sees
+ *    them. Or `setAside` hides a listener for the rest of the hand-out. Back to step 2.
+ * 4. The store carries out the plan, and `message_heads.ts` calls `file` for each message.
+ *
+ * Step 3 changes no fact, and marks the load as stale. So the next `refresh` forgets the plan, and
+ * no message counts twice. A load gives its listener this room:
+ *
+ * ```text
+ *   isolates a suspect              none
+ *   else held < credits             "handler"
+ *   else held < credits + prefetch  "prefetch"
+ *   else                            none
+ * ```
  *
  * @module
  */
@@ -72,9 +90,7 @@ export class ListenerLoads {
   #limits: readonly ListenerLimits[] = [];
   #byName = new Map<string, Entry>();
   #byRank: Entry[] = [];
-  /**
-   * A listener is in `handler` while it has a free handler, then in `prefetch` until it is full.
-   */
+  /** The listeners with each kind of room, the least busy first. */
   readonly #withRoom: Record<Room, SortedSet<Position>> = {
     handler: newSortedSet(byLoad),
     prefetch: newSortedSet(byLoad),
