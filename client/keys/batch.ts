@@ -1,6 +1,15 @@
 /**
  * Reads and deletes several keys in one call, for `getMany` and `deleteMany`.
  *
+ * Both divide the keys into _groups_, usually one for each shard key, and handle all groups at the
+ * same time. A group that is too large for one request is divided further, into _parts_.
+ *
+ * The calls of a client on one key take effect in the order in which the program has made them. A
+ * request that is sent only after an earlier response could break that order, because the program
+ * may have written its keys meanwhile. So `getMany` asks for a revision at once, at which it makes
+ * any late reads. `deleteMany` takes a turn on the keys (`Requests.inTurn`), which makes later
+ * calls on these keys wait until the delete has ended.
+ *
  * @module
  */
 
@@ -28,13 +37,19 @@ import type { Deadline } from "../transport/deadline.ts";
  * The most bytes that a transaction needs for the delete or comparison of a key, besides the key.
  */
 const OPERATION_OVERHEAD_BYTES = 32;
-/** A delete of this many keys is never divided, so later calls needn't wait for its response. */
+/** A part with at most this many keys is never halved, so later calls needn't wait for it. */
 const UNDIVIDED_KEYS_MAX = 8;
 /** The memory of a `getMany` while it waits, besides its requests. */
 const GET_MANY_BYTES = 4500;
 
 /**
- * Reads several keys. Keys with the same shard key are read at one revision.
+ * Reads several keys. It reads each group in the first of these ways that applies:
+ *
+ * 1. With `allowStale` or a `revision`, or if the group has one key: a get for each key.
+ * 2. If the keys and their entries fit into one transaction: that transaction.
+ * 3. A get for each key, all at one current revision.
+ *
+ * So keys with the same shard key are read at one revision, unless the read is stale.
  *
  * @internal
  */
@@ -70,9 +85,9 @@ export async function getMany(
 }
 
 /**
- * Reads keys at one current revision: with one transaction if their entries fit into its response,
- * and otherwise one by one. `Requests.snapshot` finds the revision for these single reads: it reads
- * no values, and returns a revision that includes this client's earlier writes of the given keys.
+ * Reads a group in the second or third way of {@linkcode getMany}. `Requests.snapshot` finds the
+ * revision for the third way: it reads no values, and returns a revision that includes this
+ * client's earlier writes of the given keys.
  */
 async function getTogether(
   requests: Requests,
@@ -122,7 +137,9 @@ function getEach(
 }
 
 /**
- * Deletes several keys, with one transaction for each shard key if the keys fit into one.
+ * Deletes several keys, with one transaction for each part. If the store refuses a part as too
+ * large, the client deletes one half of the part after the other, and halves these again if
+ * necessary. A part with `returnPrevious` or with few keys is never halved, so it needs no turn.
  *
  * @internal
  */
@@ -138,8 +155,6 @@ export function deleteMany(
     if (options.returnPrevious || part.length <= UNDIVIDED_KEYS_MAX) {
       return deleteTogether(requests, part, options);
     }
-    // `deleteOrHalve` may send a half of the keys later. Without a turn, that half could delete
-    // what the client has written since the call.
     const copy = copyPlainData(part);
     const targets = copy.map((key) => requests.prefix.key(key));
     return requests.inTurn(

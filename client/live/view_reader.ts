@@ -1,22 +1,33 @@
 /**
  * A _live view_ (`live_view.ts`) calls a function of the program that only reads, and calls it
- * again after a change has outdated one of its reads. Each such call is a _run_. This module
- * answers the reads of one run, each from the first of these sources:
+ * again after a change has outdated one of its reads. Each such call is a _run_, and has a
+ * `ViewReader` of its own. The run's transaction calls the reader in place of its own requests
+ * (`../transactions/shared_reader.ts`). The order of the calls:
  *
- * 1. An equal read of another view at the same revision. A _snapshot_ is such a revision, with the
- *    answers that the client's views have got there (`snapshots.ts`).
- * 2. An answer that the view has _kept_ from its last run, if no change has touched the read
- *    (`kept_answers.ts`).
+ * 1. At the run's first read, `pin` chooses the _snapshot_ that all its reads see: a revision, with
+ *    the answers that the client's views have got there (`snapshots.ts`). The run joins the newest
+ *    snapshot of its shard key if that snapshot is as new as `after` demands. Otherwise, the run
+ *    asks the store for the current revision, and other runs may wait to join that snapshot.
+ * 2. `get`, `count`, `list`, `query`, `shareCall` and `totals` make the reads, through `#answer`.
+ * 3. After the run, the view calls `end`. It _keeps_ `answers` for its next run, and drops each
+ *    answer that a change touches (`kept_answers.ts`).
+ *
+ * The answer to a read comes from the first of these sources:
+ *
+ * 1. An equal read in the snapshot. Two reads are equal if they have the same id. An id is made of
+ *    the whole request, and of the identity of each schema that has a part in the answer.
+ * 2. An answer that the view has kept from its last run, once the view's watches have reached the
+ *    snapshot's revision without touching that answer.
  * 3. A request.
  *
- * Two reads are equal if they have the same id. An id is made of the whole request, and of the
- * identity of each schema that has a part in the answer.
+ * An answer is kept only if a watch would report each change of it. So it isn't kept if:
  *
- * At its first read, a run _pins_ a revision: it joins the revision of another view, or asks the
- * store for the current revision. All reads of the run see that revision.
+ * - It shows a TTL, because no watch tells of the TTL's renewal.
+ * - The snapshot has hidden keys, because no watch tells of an expired key before its delete. Such
+ *   a run uses no kept answers either.
+ * - It holds only for its own revision (`Read.readsOf`).
  *
- * The run's transaction calls the reader in place of its own requests. `SharedReader` in
- * `../transactions/shared_reader.ts` describes these calls.
+ * Nor is an answer kept beyond the run's `VIEW_BYTES_MAX`.
  *
  * @module
  */
@@ -113,7 +124,7 @@ export class ViewReader implements SharedReader {
   #snapshot: SharedSnapshot | undefined;
   #leave: (() => void) | undefined;
   #isOver = false;
-  /** The answer that came with the run's own choice of its revision. */
+  /** The answer to the read that `#pinItself` has sent with its request for a revision. */
   #first: (Measured<unknown> & { readonly id: string }) | undefined;
   /** True if the run must see all writes from before its start. */
   #isCurrent = false;
@@ -332,7 +343,6 @@ export class ViewReader implements SharedReader {
   async #answer<Answer>(read: Read<Answer>): Promise<Answer> {
     const { id } = read, snapshot = this.#snapshot!;
     const { storeRevision: revision, hiddenUntilMs } = snapshot.pinned;
-    // No watch tells of the keys that have expired, but await their delete.
     const hidesKeys = hiddenUntilMs !== undefined;
     this.#unkept++;
     if (!hidesKeys && !snapshot.has(id) && this.#options.kept?.get(id)) {
@@ -340,7 +350,6 @@ export class ViewReader implements SharedReader {
       if (kept !== undefined) return this.#keep(id, kept) as Answer;
     }
     const { answer, bytes, hasTtl } = await this.#share(read);
-    // An answer that shows a TTL isn't kept, because no watch tells of the TTL's renewal.
     const reads = !hasTtl && !hidesKeys && read.readsOf?.(answer);
     if (!reads) return answer;
     const kept = {
@@ -360,6 +369,7 @@ export class ViewReader implements SharedReader {
       : undefined;
   }
 
+  /** Takes the answer to an equal read from the snapshot, or else sends the read. */
   async #share<Answer>({ id, send }: Read<Answer>): Promise<Measured<Answer>> {
     if (this.#first?.id === id) return this.#first as Measured<Answer>;
     let isOwn = false;

@@ -1,12 +1,31 @@
 /**
  * The timeout (`timeout.ts`) of a call that consists of several steps, such as a transaction, and
- * what else these steps share. A _step_ here is one request or one wait of the call. The call
- * passes `left()` as the options of each request, and awaits other promises through `wait`.
+ * what else these steps share. A _step_ here is one request or one wait of the call. The call has
+ * the first of these timeouts that is given:
  *
- * A call may wait in a line (`line.ts`), or _lead_ a line: it has the slot for which the calls in
- * that line wait. When the store answers a leading call, the waiting calls _move up_: each call
- * with the client's default timeout starts that timeout again. Such a timeout is _patient_, whereas
- * a `timeoutMs` that the program has passed is _fixed_.
+ * 1. The `timeoutMs` that the program has passed. This timeout is _fixed_: its end never moves.
+ * 2. The client's default timeout. This timeout is _patient_: it starts again each time that the
+ *    call _moves up_, that is, when the store answers a call ahead of it.
+ * 3. None, if the deadline has no client. Each request then has the client's timeout by itself.
+ *
+ * The call passes `left()` as the options of each request, and awaits other promises through
+ * `wait`. If the call has a timeout, each request gets a timeout of the same kind, which reports to
+ * the call's deadline:
+ *
+ * ```text
+ *   method       is called when                          effect on the call
+ *   admit        the request joins a line (`line.ts`)    its memory counts from now on
+ *   moveUp       the store answers a call ahead          a patient timeout starts again
+ *   noteAnswer   the store answers the request           it has begun (`Timeout.hasBegun`)
+ * ```
+ *
+ * A call _leads_ a line while it has one of the slots for which the calls in that line wait.
+ * `slots.ts` marks that time with `lead` and `stopLeading`. Each `moveUp` and `noteAnswer` of a
+ * leading call makes the waiting calls move up, too.
+ *
+ * A call that repeats its commit after a conflict reports that with `noteConflict`. The call then
+ * gives up a little early (`LAST_PART`), and many conflicts end its patience
+ * (`PATIENT_CONFLICTS_MAX`).
  *
  * @module
  */
@@ -125,7 +144,7 @@ export class Deadline extends Timeout {
   /**
    * Returns the options for the next step: the time that is left, and the signal. If the call has
    * no timeout, the options have none either, so that the step gets the timeout of the client.
-   * Through `STEP_OF`, the step reports its progress to this call (`moveUp` and `noteAnswer`).
+   * `STEP_OF` names this deadline, to which the step reports.
    *
    * @throws {DkvError} DEADLINE_EXCEEDED, or the reason of the abort.
    */

@@ -1,8 +1,21 @@
 /**
  * Leases. A lease ends unless its client keeps it alive, and the keys that are attached to it are
  * then deleted. This module keeps the deadlines, in log time. The key index has the keys of each
- * lease, and `store/deletes/expiry.ts` deletes them. From its deadline on, a lease can neither be
- * kept alive nor get new keys.
+ * lease, and `store/deletes/expiry.ts` deletes them. A lease's `deadlineMs` tells its state:
+ *
+ * ```text
+ *   state    deadlineMs           the lease
+ *   alive    after the log time   can be kept alive, and can get new keys
+ *   due      up to the log time   can do neither, but still has all its keys
+ *   ending   negative             is losing its keys, a batch at a time
+ * ```
+ *
+ * 1. `grant` adds a lease, and each `keepAlive` moves its deadline to one TTL after the log time.
+ * 2. `expiry.ts` begins to delete the keys when it finds that the lease `next` is due, or when a
+ *    client revokes a lease. If one revision deletes all keys, `expiry.ts` calls `end`, which
+ *    removes the lease.
+ * 3. Otherwise, `expiry.ts` calls `markEnding`. The leader then proposes `expire` commands, which
+ *    delete further batches of the lease `ending`, and call `end` after its last key.
  *
  * In a sharded database, a lease is bound to one shard key, so that no split separates its keys:
  * to the shard key that its grant names, or else to the shard key of its first key. The lease
@@ -60,8 +73,8 @@ const ID_BITS = 53;
 const MULTIPLIER = 0x9e3779b97f4a7c15n;
 
 /**
- * The deadline of a lease that has lost only some of its keys so far, by the cause of its end. Rows
- * and backups thus carry that state, and these leases sort before all others.
+ * The `deadlineMs` of an ending lease, by the cause of its end. Rows and backups thus carry that
+ * state, and these leases sort before all others.
  */
 const ENDING_MS = { revoked: -2, expired: -1 } as const;
 

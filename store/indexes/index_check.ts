@@ -1,14 +1,22 @@
 /**
- * Decides which doubtful records (`doubts.ts`) a client still has to check. A request says what its
- * client has checked, as an `IndexCheck` (`proto/kvstore.proto`).
+ * Decides which doubtful records (`doubts.ts`) a client still has to check. To _check_ a record,
+ * the client reads it through its upgrades and its schema, and confirms that the result has the
+ * index entries of the stored record. A request says what its client has checked, as an
+ * `IndexCheck` (`proto/kvstore.proto`).
  *
- * An upgrade, which converts a record to the next version of its schema, has a number and never
- * changes. So if one client finds that the upgrades leave the entries of all older records as they
- * are, that holds for all clients. The store keeps the revision of that check as a "mark", for each
- * index and tenant. The store can't tell whether two clients have the same schema, and so the same
- * defaults, so each process checks the records with gaps itself.
+ * A record's "kind" is a text with its version and its gaps (`proto/formats/index_doubt.ts`). The
+ * doubts of an index sort by kind, and then by the revision of their records. A query
+ * (`../reads/index_doubts.ts`) or a write (`write_doubts.ts`) looks at the first doubt, and jumps
+ * over all checked doubts of its kind with `rangeAfterChecked`. It repeats that jump for each kind,
+ * so it needn't read the other checked doubts. Three things can spare a record its check:
  *
- * A record's "kind" is a text with its version and its gaps (`proto/formats/index_doubt.ts`).
+ * - The client's own check at a revision covers the records that haven't changed since.
+ * - A "harmless" kind is a kind in whose gaps the client's schema adds nothing that changes an
+ *   entry. The store can't tell whether two clients have the same schema, and so the same defaults,
+ *   so each process checks the records with gaps itself.
+ * - A "mark" covers older versions. An upgrade has a number and never changes. So if one client
+ *   finds that the upgrades leave the entries of all older records as they are, that holds for all
+ *   clients. The store keeps the revision of that check as the mark, for each index and tenant.
  *
  * @module
  */
@@ -54,7 +62,7 @@ export class CheckedRecords {
 
   constructor(place: IndexPlace, check: IndexCheck, state: CheckedState) {
     const { id, tenantPrefix, index: { prefix } } = place;
-    // A later check says nothing about the records that were replaced before that check.
+    // A check after `state.revision` hasn't seen the records that were replaced in between.
     const usable = check.revisions.filter((revision) =>
       revision >= state.restoreRevision && revision <= state.revision
     );
@@ -65,14 +73,21 @@ export class CheckedRecords {
     this.#state = state;
   }
 
-  /** The records of a kind that haven't changed after this revision need no check. */
+  /**
+   * The records of a kind that haven't changed after this revision need no check. The first rule
+   * that fits the kind decides:
+   *
+   * 1. A version that is newer than the client knows: Infinity. Such a record is invalid for the
+   *    client, so no read disagrees with its entries.
+   * 2. Gaps that aren't harmless: the revision of the client's own check.
+   * 3. The current version: Infinity.
+   * 4. An older version: the revision of the client's own check or of the mark, whichever is later.
+   */
   revisionFor(kind: string): number {
     // `upgrades` is the number of the client's upgrades, and so the version of a current record.
     const { upgrades, harmlessKinds } = this.#check;
     const version = versionOfKind(kind);
-    // A record of a newer release is invalid, so no read disagrees with its entries.
     if (version > upgrades) return Infinity;
-    // A kind is "harmless" if the client adds nothing in its gaps that changes an entry.
     if (hasGaps(kind) && !harmlessKinds.includes(kind)) return this.revision;
     if (version === upgrades) return Infinity;
     return Math.max(this.revision, this.#markRevision ??= this.#readMark());

@@ -1,6 +1,18 @@
 /**
  * The queues of a store. This module connects their parts, runs their timers, and hands out
- * messages at the end of each log entry.
+ * messages. `store.ts` drives it through each log entry in this order:
+ *
+ * 1. `runTimers` handles what has become due: delayed messages, kept messages and schedules. A
+ *    queue also has a timer of its own, `state.wakeAtMs`, for work that has to wait, as at a rate
+ *    limit. The time 0 means that this timer isn't set.
+ * 2. The commands change queues. A transaction does so through `changeTogether`. Whenever the lease
+ *    of a listener has ended, `followExpiries` gives back the listener's messages.
+ * 3. `endEntry` _serves_ each queue that has changed: it hands the ready messages to listeners, and
+ *    saves the queue's state, or _closes_ an unused queue, which removes it from the index.
+ *
+ * To _open_ a queue (`QueueChanges.open`) is to get it from the index, where it is added if
+ * necessary, and to note it as changed. So a call of `open` has an effect even if its result isn't
+ * used.
  *
  * Messages have tables and an index of their own (`message_index.ts`), so a job takes no revision
  * and leaves no history. Listeners, schedules and settings change rarely, and are keys (`keys.ts`).
@@ -112,10 +124,7 @@ export class Queues {
   readonly #keys: Keys;
   readonly #index: MessageIndex;
   readonly #settings: StoredQueueSettings;
-  /**
-   * The queues that {@linkcode endEntry} will serve. `open` adds a queue to them, so a call of
-   * `open` has an effect even if its result isn't used.
-   */
+  /** The queues that {@linkcode endEntry} will serve. */
   readonly #changes: QueueChanges;
   readonly #kept: KeptMessages;
   readonly #declarations: Declarations;
@@ -416,6 +425,10 @@ export class Queues {
     this.#saveOrClose(queue);
   }
 
+  /**
+   * Serves the next queues of a sweep, which may line up. Then it hands messages of the queues in
+   * line to the declaration's listeners, and serves the queues that this hand-out has visited.
+   */
   *#serveTenants(declaration: QueueIndex, entry: Entry): Steps<void> {
     const swept = this.#declarations.sweep(declaration)
       .filter((queue) => !this.#onlyWaitsInLine(queue));
@@ -445,6 +458,10 @@ export class Queues {
     }
   }
 
+  /**
+   * Saves a queue's state, with a timer for any trimming that is left. It closes an unused queue
+   * instead, unless a sweep or a rate limit still needs that state.
+   */
   #saveOrClose(queue: QueueIndex): void {
     const { state } = queue;
     const trimAtMs = this.#kept.hasExcessResults(queue)

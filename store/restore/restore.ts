@@ -1,9 +1,19 @@
 /**
- * Restores a backup into a group. `dkv restore` sends the backup through the log as "restore
- * steps": `begin`, many `load` steps with blocks of versions (`restore_block.ts`), with messages
- * (`restore_messages.ts`) or with leases, and `commit`. After the versions, further `load` steps
- * derive the entries of indexes (`store/indexes/derivation.ts`). Clients can't use a database from
- * `begin` until `commit`, so they see all of it or nothing.
+ * Restores a backup into a group. `dkv restore` (`cluster/backup/restore.ts`) sends the backup
+ * through the log as commands, the "restore steps". Clients can't use a database from `begin` until
+ * `commit`, so they see all of it or nothing. A group that gets keys has these steps:
+ *
+ * 1. `begin` requires a group without data. Its `revision` is where the group's revisions continue.
+ * 2. `load` steps bring blocks of versions (`restore_block.ts`), and then messages
+ *    (`restore_messages.ts`). The field `block` numbers the steps, not their blocks of versions.
+ * 3. Further `load` steps derive the entries of indexes (`store/indexes/derivation.ts`).
+ * 4. The last `load` steps bring the leases.
+ * 5. `commit` checks that nothing is missing. Its `blocks` is the number of `load` steps.
+ *
+ * The group `default` has two tasks: it hides and shows the other databases, and it loads its own
+ * keys if the backup has the database `default`. If it gets no keys, its `begin` has no `revision`,
+ * and its `commit` has no `blocks`. Two further steps go to `default`: `addUsers` brings the users
+ * that don't fit into `commit`, and `cancel` deletes what unfinished restores have loaded.
  *
  * ```text
  *   default        begin ─────────── load … load ─────────── commit
@@ -11,6 +21,18 @@
  *                    │                                         │ and adds the users
  *   other groups     └──▶ begin ──▶ load … load ──▶ commit ────┘
  * ```
+ *
+ * The keys of a group are in one of three states, which `RestoreState` records:
+ *
+ * ```text
+ *   state       isLoading   id              the group gets there by
+ *   usable      false       any             `commit`, or `cancel` without `failedId` (`#discard`)
+ *   loading     true        the restore's   `begin` with a `revision`
+ *   abandoned   true        empty           `cancel` with `failedId` (`#undo`), or a bad version
+ * ```
+ *
+ * A new group is usable, and has no `RestoreState`. An abandoned group is empty and still hidden,
+ * and accepts no further `load` until the next `begin`.
  *
  * The store can't tell whether a `dkv restore` has died or is only slow. So `begin` discards any
  * unfinished restore of the same databases. Each restore has its own id, so further steps of the
@@ -21,15 +43,6 @@
  * databases. The leader checks that (`cluster/group/batcher.ts`), unless the cluster has no other
  * databases. A node deletes the files of a discarded restore in steps. In `default`, one SQL
  * statement removes all that was loaded, which blocks the node and may cause an election.
- *
- * The group `default` has two tasks: it hides and shows the other databases, and it loads its own
- * keys if the backup has the database `default`. A group that gets no keys has no `revision` in its
- * `begin`, and no `blocks` in its `commit`. Otherwise, `revision` is where the group's revisions
- * continue, and `blocks` is the number of its `load` steps. The field `block` numbers these steps,
- * each of which may have many blocks of versions.
- *
- * Two further steps go to `default`: `addUsers` brings the users that don't fit into `commit`, and
- * `cancel` deletes what unfinished restores have loaded.
  *
  * @module
  */
@@ -269,8 +282,8 @@ export class Restore {
 
   /**
    * Removes all versions, messages and leases of the group, and marks it as being loaded by the
-   * restore `id`. The group's revision jumps to at least `revisionMin`, above all revisions in the
-   * backup. With an empty `id`, no restore can go on loading the group.
+   * restore `id`, or as abandoned if `id` is empty. The group's revision jumps to at least
+   * `revisionMin`, above all revisions in the backup.
    */
   #clear(id: string, revisionMin: number): RestoreState {
     const { rows, mvcc, kinds, digest } = this.#store;
