@@ -10,10 +10,23 @@
  *   the load of the groups that it leads      ──▶ the leader of `default` (`balancing.ts`)
  * ```
  *
- * Most reports leave out the dormant replicas, which are idle and get no ticks
- * (`cluster/replicas/dormancy.ts`). A _complete_ report includes them. A node sends a complete
- * report after each change that could leave another node without the state of these replicas, such
- * as a new leader of `default`.
+ * A report has the _state_ of the node's replicas, which is the first line above, and their _load_,
+ * which is the last line. To save work, most reports leave out the dormant replicas, which are idle
+ * and get no ticks (`cluster/replicas/dormancy.ts`). `tick` sends three kinds of report:
+ *
+ * | Kind     | When                               | State of         | Load, if it is the leader |
+ * | -------- | ---------------------------------- | ---------------- | ------------------------- |
+ * | regular  | every `REPORT_TICKS`               | the non-dormant  | the non-dormant           |
+ * | complete | instead of a regular report        | all replicas     | all replicas              |
+ * | early    | in between, if there is a change   | all replicas     | shards with a new range   |
+ *
+ * An early report goes out if the state has changed, which the node checks every `NEWS_TICKS`. It
+ * goes out at once if it is _urgent_: another node has just connected, or this node leads `default`
+ * and has found a change in which followers are silent or behind.
+ *
+ * A complete report follows each change that could leave another node without the facts about the
+ * dormant replicas: a new term or leader of `default`, a replica that begins or ceases to be
+ * dormant, an urgent report, or the arrival of a changed report.
  *
  * @module
  */
@@ -142,8 +155,6 @@ export class LoadReports {
   tick(): void {
     const { main, redundancy, replicas } = this.#options;
     this.#ticks++;
-    // A report is urgent if another node has just connected, or if this node leads `default` and
-    // has found a change in which followers are silent or behind.
     const isUrgent = redundancy.tick();
     if (!isUrgent && this.#ticks % NEWS_TICKS !== 0) return;
     const own = redundancy.reportOn(replicas.watchedIds);

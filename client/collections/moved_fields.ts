@@ -4,7 +4,10 @@
  * output, and that the write must keep (`unknown_fields.ts`). A field is recognized by its name and
  * its value, so a misspelled field doesn't pass for a stored field.
  *
- * For example, the schema knows only `id`, and the store has `[{ id: 1, note: "a" }, { id: 2 }]`:
+ * `withUnknownFields` calls `movedFields` first, and then `rebuiltField`. In both, `input` is
+ * the new value as the program has returned it, before the schema has _stripped_ the fields that it
+ * doesn't know. For example, the schema knows only `id`, and the store has
+ * `[{ id: 1, note: "a" }, { id: 2 }]`:
  *
  * - An update reverses the array. `movedFields` finds `note` in the second element, and the write
  *   keeps it there.
@@ -53,9 +56,14 @@ export function movedFields(
 }
 
 /**
- * The first of the `vacated` fields that is lost although its element may still be there: a newly
- * built element has the place of that element, or has the same known fields. An element is newly
- * built if the old value has no equal element, as after `{ id: item.id }` instead of `{ ...item }`.
+ * The first of the `vacated` fields that the program has probably dropped by accident, while
+ * keeping its element. All three of these conditions hold for such a field:
+ *
+ * 1. The field is lost: more fields with its name and value are vacated than `moved`.
+ * 2. `input` has no unchanged copy of the field's element.
+ * 3. A _newly built_ element has the place of that element, or has the same known fields. An
+ *    element is newly built if the old value has no equal element, as after `{ id: item.id }`
+ *    instead of `{ ...item }`.
  *
  * @internal
  */
@@ -87,8 +95,6 @@ export function rebuiltField(
     isPlainObject(partAt(input, path.slice(0, -1))) &&
     partAt(input, path) === undefined &&
     isBuilt(partAt(input, elementOf(path)));
-  // The field is lost, `input` has no unchanged copy of the field's element, and a newly built
-  // element has that element's place or its known fields.
   return vacated.find((path) =>
     lost.get(fieldIdAt(old.stored, path))! > 0 &&
     !after.has(jsonOf(partAt(old.value, elementOf(path)))) &&

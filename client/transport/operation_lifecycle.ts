@@ -1,10 +1,22 @@
 /**
- * The beginning and the end of each operation of a pipeline. At the beginning, the operation gets
- * its sequence number and its place among the calls on its keys (`call_order.ts`), and joins the
- * send queue. At the end, its caller gets a result or an error, and the calls that have waited for
- * the operation go on. `pipeline.ts` does the sending in between. After a split, a pipeline _hands
- * over_ an operation that has had no effect, and the pipeline of the key's new shard _adopts_ it
- * (`../databases/rerouting.ts`).
+ * The beginning and the end of each operation of a pipeline. `pipeline.ts` calls these methods, and
+ * does the sending in between.
+ *
+ * `begin` gives an operation its place among the calls on its keys (`call_order.ts`), and a write
+ * its sequence number. The operation then joins the send queue, whose new operations wait in the
+ * line. It is _settled_ exactly once, and the calls that have waited for it then go on:
+ *
+ * | Settled by          | When                                   | The caller gets                |
+ * | ------------------- | -------------------------------------- | ------------------------------ |
+ * | `succeed`           | a node has sent the result             | the result                     |
+ * | `fail`              | an error is final, or the time is up   | an error                       |
+ * | `refuse`            | the line is overloaded                 | the refusal; nothing was sent  |
+ * | the caller's signal | it is aborted                          | an error                       |
+ * | `handOver`          | its shard has split                    | nothing yet                    |
+ *
+ * Only an operation that has had no effect is handed over. The pipeline of the key's new shard
+ * takes it with `adopt`, and answers the caller (`../databases/rerouting.ts`). If a write ends with
+ * an error although it may still take effect, the client's session counts it as _given up_.
  *
  * An operation stays behind the earlier calls on its keys in one of two ways. It _follows_ the
  * calls in `pending.follows`: its request names their sequence numbers, and the store applies them

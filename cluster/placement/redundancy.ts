@@ -13,6 +13,19 @@
  * the catalogue that it is based on, so it says nothing about replicas that were placed later. It
  * is discarded when the connection ends, because the node may have restarted.
  *
+ * A replica that doesn't count has a _shortfall_, and `#shortfall` picks the worst. A group's
+ * _spare_ replicas are the replicas that count, minus a majority. The answers differ in which
+ * shortfalls they overlook (`despite`): permission to stop a node must be cautious, but an alarm
+ * must not be false.
+ *
+ * | Answer                                | Overlooks                                            |
+ * | ------------------------------------- | ---------------------------------------------------- |
+ * | `mayStop`, `mayLeave`, `isReplicated` | nothing                                              |
+ * | `refusalToRemove`                     | nothing, except "not voting" in `default`            |
+ * | `failuresTolerated`, `weakest`        | `UNKNOWN`, but only to raise a negative count to 0   |
+ * | `zoneLosses`                          | nothing, but marks what rests on missing reports     |
+ * | `withoutMajority`, `healthOf`         | `INTACT`                                             |
+ *
  * No flag forces the removal of a member that a group needs, because an empty directory may only be
  * a wrong `--data`. An operator deletes the lost database instead.
  *
@@ -565,6 +578,22 @@ export class Redundancy {
     return spareOf(this.#defaultVoterSets, isVerifying) >= 0;
   }
 
+  /**
+   * True if a group keeps this node from being ready. The first rule that applies decides:
+   *
+   * 1. The group still lists this node's previous data directory. Wait as long as the disks of a
+   *    majority exist, even if their nodes are down: the next disk that an operator replaces may
+   *    have the last copy.
+   * 2. The group lacks an intact majority, and so can't be repaired. Don't wait.
+   * 3. This node's replica votes. Wait while it is catching up, unless the node is full: a full
+   *    node gets no copy, so it would wait for ever.
+   * 4. This node's replica doesn't vote yet. Wait, unless it is the target of a move whose old
+   *    replicas are up, because they vote until this replica does.
+   * 5. The group's `replicas` lack this node. Wait if the group lacks a replica that the balancer
+   *    is about to add, since this node may get it. That applies only if this host has joined after
+   *    the bootstrap (`isRejoined`), or has had a replica of the group that didn't vote
+   *    (`#awaited`).
+   */
   #awaits(
     group: GroupPlacement,
     hasDisk: (replica: PlacedReplica) => boolean,
@@ -574,29 +603,20 @@ export class Redundancy {
     const node = nodeOfMember(host);
     const isPredecessor = (replica: PlacedReplica) =>
       replica.host !== host && nodeOfMember(replica.host) === node;
-    // The group still lists this node's previous data directory. Wait as long as the disks of a
-    // majority exist, even if their nodes are down: the next disk that an operator replaces may
-    // have the last copy.
     if (replicas.some(isPredecessor) || former.some(isPredecessor)) {
       return spareOf(voterSetsOf(group), hasDisk) >= 0;
     }
     if (this.#spare(group, { despite: INTACT }) < 0) return false;
     const isOwn = (replica: PlacedReplica) => replica.host === host;
     if (votesIn(id)) {
-      // A full node gets no copy, so it would wait for ever.
       return !isFull() && replicas.filter(isOwn)
         .some((replica) => this.#shortfallIn(group, replica) === "catching up");
     }
     if (replicas.some(isOwn) || former.some(isOwn)) this.#awaited.add(id);
     if (replicas.some(isOwn)) {
-      // This node's replica doesn't vote yet. There is no need to wait if it is the target of a
-      // move whose old replicas are up, because they vote until this replica does.
       return former.length === 0 ||
         !former.every((replica) => isUp(replica.host));
     }
-    // This node has no replica of the group. Wait if the group lacks a replica that the balancer is
-    // about to add, since this node may get it. That applies only if this host has joined after the
-    // bootstrap (`isRejoined`), or has had a replica of the group that didn't vote (`#awaited`).
     const wanted = this.#catalogue.database(database)!.replicas;
     return replicas.filter(hasDisk).length < wanted &&
       replicas.every((replica) => !hasDisk(replica) || isUp(replica.host)) &&

@@ -1,13 +1,19 @@
 /**
  * The _totals_ of a scan are the counts and sums of its matching records. The request names the
  * paths to add up (`of`), the paths to group by (`groupBy`), and perhaps an array whose elements
- * count one by one (`each`). The plan has these paths, compiled. It reads one record at a time, and
- * holds what that record adds until `group_totals.ts` has added it. A _group_, here, is the records
+ * count one by one (`each`). The _plan_ has these paths, compiled. A _group_, here, is the records
  * with the same values for `groupBy`, as in SQL.
  *
- * Both the store and the client use a plan. The store adds up the stored records, and sends each
- * record that its plan refuses to the client. The client reads that record, and tries again with
- * its own plan. A `RecordRefusal` becomes an error only in that last attempt.
+ * The store and the client each have a plan, and `group_totals.ts` uses it for one matching record
+ * at a time:
+ *
+ * 1. `read` takes the record's values, and checks them. It returns no values: each path in `sums`
+ *    and `groups` holds its `values` until the next `read`. A path through an array has several.
+ * 2. If `read` has returned null, `group_totals.ts` adds these values to the totals.
+ * 3. Otherwise, `read` has returned a `RecordRefusal`. In the store, that is no error: the store
+ *    sends the record to the client.
+ * 4. The client applies its upgrades and its schema to that record, and tries again with its own
+ *    plan. A refusal becomes an error only in that last attempt.
  *
  * @module
  */

@@ -3,15 +3,26 @@
  * until its batch comes (`store/reads/view.ts`), and commands first delete the expired keys that
  * they use.
  *
- * | When                    | The store deletes                                                |
- * | ----------------------- | ---------------------------------------------------------------- |
- * | in each log entry       | one batch, unless an earlier entry has left a _backlog_          |
- * | the command `expire`    | one batch of the backlog. The leader proposes one at a time      |
- * | before another command  | the expired keys of its footprint                                |
- * | after writes with a TTL | twice their work, so that these writes can't enlarge the backlog |
+ * The _backlog_ is the expired keys that one batch couldn't take. `store.ts` calls this module in
+ * this order for a log entry:
  *
- * The backlog is the expired keys that one batch couldn't take. If each log entry took a batch of
- * the backlog, a write would wait for as many batches as there are entries in flight.
+ * 1. `beginEntry` advances `untilMs`, the time up to which keys have expired, and ends the leases
+ *    that have just run out. It grants the entry the work of one batch. If an earlier entry has
+ *    left a backlog, it grants only the _debt_ of step 4: if each entry took a batch of the
+ *    backlog, a write would wait for as many batches as there are entries in flight.
+ * 2. `deleteOldest` spends that work on the keys with the earliest deadlines.
+ * 3. If expired keys are left, `deleteUsedBy` deletes the expired keys in the footprint of a
+ *    command before the command runs. Afterwards, `deleteInTheWay` deletes the expired keys that
+ *    the command has met elsewhere, such as the owner of a unique value.
+ * 4. If such a command has given keys a TTL, `addDebt` makes the next entry spend twice the
+ *    command's work on the backlog, so that these writes can't enlarge the backlog.
+ *
+ * While `isBehind` is true, the leader proposes the command `expire`, one at a time. Each runs
+ * `advance`, which deletes one batch of the backlog.
+ *
+ * A lease is _due_ once it has run out. `endLease` deletes its keys in one revision if they fit
+ * into a transaction. Otherwise, the lease is _ending_ until `advance` has deleted its last batch.
+ * The expiry is _paused_ while the log entries say that the disks have no room for deletes.
  *
  * Millions of keys can be due at midnight, or after an outage. Deleting them all before the next
  * command would stop their shard, and could need more room than the disk has. A client's
@@ -117,9 +128,8 @@ export class Expiry {
   /** Call when a log entry has set the clocks. `lastTimeMs` is the previous entry's log time. */
   *beginEntry(lastTimeMs: number): Steps<void> {
     const { expired, state, limits } = this.#store;
-    // `untilMs` hasn't advanced yet, so these are the keys that earlier entries have left. During
-    // such a backlog, an entry does only the work that writes with a TTL have incurred, the "debt"
-    // (`addDebt`). A debt of null means that there is no backlog, and the entry gets a whole batch.
+    // `untilMs` hasn't advanced yet, so these are the keys that earlier entries have left. A debt
+    // of null means that there is no backlog, and the entry gets a whole batch.
     const hasExpired = expired.exist;
     const debt = hasExpired ? state.expiryDebt : null;
     state.expiryDebt = debt === null ? null : 0;

@@ -8,10 +8,17 @@
  *                failed
  * ```
  *
- * An index can have millions of entries, so they are added and deleted in steps of bounded size.
- * `create` and `drop` make the first step, which is the only one for a small index. The leader
- * proposes the other steps (`cluster/group/index_steps.ts`). The progress is stored in keys, so the
- * work goes on after a restart, a snapshot or a restore.
+ * An index can have millions of entries, so they are added and deleted in _steps_ of bounded size.
+ * A step here is the share of one command, which may itself pause in between. The progress is
+ * stored in keys, so the work goes on after a restart, a snapshot or a restore.
+ *
+ * 1. `create` stores the definition with a free _id_, a small number that the keys of all its
+ *    entries have (`layout.ts`). It makes the first step, which is the only one for a small index.
+ * 2. The leader proposes the other steps (`cluster/group/index_steps.ts`). Each runs `advance`,
+ *    which indexes the next records (`build.ts`), until the index is ready or has failed.
+ * 3. `drop` deletes the definition, in any state, and makes the first step of deleting the entries.
+ * 4. The entries that a drop or a failed build leaves are _discarded_. `advance` deletes them, and
+ *    only then is their id free again.
  *
  * Writes keep an index up to date from the first step on. But until the build has reached a record,
  * a write can take that record's unique value, and the build then fails. A write prevents that by
@@ -225,9 +232,13 @@ export class IndexLifecycle implements IndexWork {
   }
 
   /**
-   * Makes the next step of a build, and deletes some discarded entries. Builds pause while the disk
-   * or the quota `isFull`, or the leader has a `pauseReason`; deleting goes on, because it makes
-   * room.
+   * Makes one step. It first deletes some discarded entries, even without room, because that makes
+   * room. Then the first rule that applies decides:
+   *
+   * 1. If the leader has a `pauseReason`, the builds are marked as paused.
+   * 2. If the disk or the quota `isFull`, nothing more happens.
+   * 3. If an index is being built, its build goes on.
+   * 4. With `tracksDoubts`, a ready index gets doubts that it lacks (`doubt_tracking.ts`).
    */
   *advance(
     { isFull, pauseReason, tracksDoubts }: { isFull: boolean } & AdvanceIndexes,

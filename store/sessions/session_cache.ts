@@ -4,11 +4,25 @@
  * Otherwise, short-lived programs would fill the memory, once for each shard, with sessions that
  * nobody uses again. The contents of the cache differ between replicas, and affect no result.
  *
- * Each activity moves a session to the next _place_, which is the number of its row:
+ * Each activity moves a session to the next _place_, which is the number of its row. So the session
+ * that has been idle for longest has the lowest place:
  *
  * ```text
  *   place   1 ─── only on the disk ───┬─── cached ───▶      ENDED_PLACE ─── ended ───▶
  * ```
+ *
+ * `sessions.ts` calls the methods in this order for a write:
+ *
+ * 1. `find` takes the session from the cache, or decodes its row. It doesn't cache the session.
+ * 2. `touch` caches the session, gives it the next place, and marks it as _dirty_.
+ * 3. The caller changes the session, and calls `resize` if the size of its results has changed.
+ * 4. At the end of the log entry, `flush` _defers_ the row of each dirty session: the row is
+ *    written only at SQLite's next commit, or when the session leaves the cache. A busy session
+ *    changes many times until then. Meanwhile, the disk has an outdated row, or none.
+ *
+ * `touch` and `flush` also move the oldest sessions out of the cache, while these have been idle
+ * for `CACHED_MS` or the cache is too large. When a client closes, `end` moves its session to the
+ * ended places, which are never cached. `oldest` and `remove` serve to forget idle sessions.
  *
  * @module
  */
@@ -174,11 +188,7 @@ export class SessionCache {
     this.#store.rows.sessions.remove(session.client);
   }
 
-  /**
-   * Call at the end of each log entry, with its log time. The rows of the changed sessions are
-   * _deferred_: they are written only at the next commit, or when their session leaves the cache,
-   * because a busy session changes many times until then.
-   */
+  /** Call at the end of each log entry, with its log time. Defers the rows of dirty sessions. */
   flush(timeMs: number): void {
     this.#shrink(timeMs);
     for (const session of this.#dirty) {
