@@ -1,12 +1,21 @@
 /**
  * Builds the key index (`store/key_index/key_index.ts`) of a damaged replica anew, from its rows,
- * so that a backup of stopped nodes can replay the log and save the keys.
+ * so that a backup of stopped nodes (`stopped_node.ts`) can replay the log and save the keys.
  *
- * The entries of secondary indexes are derived from their records. Apart from these entries, the
- * rows have everything but the renewals of TTLs. A renewal comes from the old index if its page
- * is intact, and otherwise from the timeline, which reaches back as far as the history. The old
- * index's manifest (`store/lsm/page_file.ts`) has a sum of all keys with their deadlines, which can
- * prove that nothing is missing.
+ * The rows have all that the key index needs, except for the renewals of TTLs and the entries of
+ * secondary indexes. So a rebuild has four phases:
+ *
+ * 1. It reads the renewals in the timeline, which reaches back as far as the history.
+ * 2. It appends all versions to the new index, oldest first. A version's renewal comes from the old
+ *    index if its page there is intact, and otherwise from the timeline.
+ * 3. It derives the entries of secondary indexes from their records, and commits.
+ * 4. It compares the new index with the old index's manifest (`store/lsm/page_file.ts`). If the
+ *    manifest is intact, its sum of all keys with their deadlines can prove that nothing is
+ *    missing.
+ *
+ * A version is _doubtful_ here if it may have a renewal that neither source shows, so that its key
+ * may expire too early. That is unrelated to the doubts of secondary indexes. The field `lease` of
+ * a version with a TTL holds its deadline (`proto/formats/deadline.ts`).
  *
  * @module
  */
@@ -70,6 +79,10 @@ export function rebuildKeyIndex(
   return { loss, isHistoryDoubtful: replaced > 0, lacksEntries };
 }
 
+/**
+ * Phase 4; returns {@linkcode RebuildOutcome.loss}. If the old and the new index have the same
+ * count and sum, nothing is lost, even if some keys are doubtful.
+ */
 function lossOf(
   rows: SqliteRows,
   { damaged, doubtfulKeys }: { damaged: PageRows; doubtfulKeys: number },
@@ -111,7 +124,10 @@ class Rebuild {
     this.#oldRenewals = unlessDamaged(() => savedRenewals(damaged));
   }
 
-  /** Returns the numbers of versions whose last renewal is unknown. */
+  /**
+   * Phases 1 to 3. Returns the numbers of doubtful versions: `existing` counts the current
+   * versions of keys, and `replaced` counts the older versions.
+   */
   run(): { existing: number; replaced: number } {
     const index = this.#index;
     this.#readTimeline();
@@ -216,7 +232,13 @@ class Rebuild {
     return unlessDamaged(() => this.#oldRenewals?.leaseOf(record) ?? null);
   }
 
-  /** True if a version may have a renewal that neither the old index nor the timeline shows. */
+  /**
+   * True for a version with a TTL, unless one of these facts tells its last deadline:
+   *
+   * - The version is so new that the timeline has all its renewals.
+   * - The old index can still be read for this version.
+   * - The timeline has a renewal of the version, and lacks no entries after its first renewal.
+   */
   #isDoubtful(record: KeyVersion): boolean {
     const { lease, position } = record;
     if (!isDeadline(lease) || position > this.#coveredPosition) return false;

@@ -1,11 +1,23 @@
 /**
  * What a leader proposes without being asked by a client: the id of a new cluster, the passing of
- * time, the next runs of schedules, the steps of indexes and of trimming, a new cluster version,
- * and compactions.
+ * time, the next runs of schedules, long work such as building indexes and trimming, a new cluster
+ * version, and compactions.
  *
  * Only log entries change the state. So a lease or a key doesn't expire when its time has come, but
  * when an entry with a later time is applied. If no client writes, the leader appends that entry.
  * Such an entry is a _stamp_: it has no commands, but has the times and the cluster version.
+ *
+ * The leader's group (`group.ts`) drives the duties:
+ *
+ * ```text
+ *   tick             on each tick, unless the group is idle (`quiescence.ts`)
+ *   isEntryDue       instead of `tick` while the group is idle; if true, the group wakes up
+ *   ticksUntilDue    to find out when the group needs its next tick
+ *   compactHistory   every few ticks, also while the group is idle
+ * ```
+ *
+ * A _series_ is long work that goes through the log one command at a time (`step_series.ts`). Here,
+ * a _step_ is one of these commands, except in `detectStep`, which detects a jump of the wall time.
  *
  * @module
  */
@@ -120,18 +132,26 @@ export class LeaderDuties {
     return isBusy ? 1 : clock.ticksUntilExpiry;
   }
 
-  /** Call on each tick. Proposes what is due, except for compactions. */
+  /**
+   * Proposes what is due, in this order:
+   *
+   * 1. The id of the cluster, if the store has none.
+   * 2. A stamp, if leases, sessions or the history need the current log time, or if the wall time
+   *    has jumped. The log must show when such a jump happened.
+   * 3. A stamp, if keys have expired and the whole log is applied.
+   * 4. The next runs of schedules, and the next step of each series.
+   * 5. A stamp, if the cluster version is outdated and no proposal is waiting. The entry of a
+   *    waiting proposal will have the new version anyway.
+   */
   tick(): void {
     const { core, clock, batcher, planner, proposals } = this.#options;
     // Until this leader has committed an entry, its store may lack entries of earlier leaders.
     if (!core.canPropose || !core.hasCommittedInTerm) return;
     this.#identifyCluster();
-    // `detectStep` is true after a jump of the wall time. The log must show when that happened.
     if (this.#isLogTimeDue || clock.detectStep()) batcher.appendStamp();
     if (clock.hasExpired()) this.#expireKeys();
     planner.tick();
     for (const steps of this.#options.series) steps.tick();
-    // If a proposal is waiting, its entry will have the new version anyway.
     if (batcher.isVersionOutdated && proposals.queued === 0) {
       batcher.appendStamp();
     }
@@ -175,15 +195,18 @@ export class LeaderDuties {
   }
 
   /**
-   * The oldest revision that may be held; Infinity if no hold counts. It is 0 until each client has
-   * had to renew its hold, because a new leader may not know all holds before.
+   * The oldest revision that a compaction must keep for holds. The first rule that applies decides:
+   *
+   * 1. Infinity while the holds give way, because a tight disk or quota needs the compaction.
+   * 2. 0 until each client has had to renew its hold, because a new leader may not know all holds
+   *    before. That wait, `learningMs`, begins once the store has applied an entry of this term.
+   * 3. The revision of the oldest hold, or Infinity if there is no hold.
    */
   #heldRevision(): number {
     const { core, holds, logClock: { timeMs }, store } = this.#options;
     if (store().state.appliedTerm === core.term) {
       this.#knowsHoldsAtMs ??= timeMs + holds.learningMs;
     }
-    // Holds give way while a tight disk or quota needs the compaction.
     if (holds.areOverridden) return Infinity;
     return timeMs >= (this.#knowsHoldsAtMs ?? Infinity)
       ? holds.oldest?.revision ?? Infinity

@@ -1,11 +1,30 @@
 /**
- * Finds out how this node starts. It asks the other nodes what they know about the cluster, until
- * {@linkcode decideStart} can decide from their answers. For as long as the node runs, it also
- * answers the same question for other nodes that start.
+ * Finds out how this node starts, by asking the other nodes what they know about the cluster. For
+ * as long as the node runs, it also answers the same question for other nodes that start.
  *
  * Each question and each answer has the sender's _hello_, with which a node introduces itself
  * (`hello.ts`). The member id in a hello is empty if the sender has no data. The _founders_ are the
- * initial members of the cluster. A _dialer_ is a node that has opened a connection to this node.
+ * initial members of the cluster.
+ *
+ * **Asking.** `enrollment.ts` calls `decide`, with or without data in the directory:
+ *
+ * 1. A _round_ sends a question to the other nodes, and ends when each question has an answer or
+ *    has failed. A node that has recently answered "no data" may be left out.
+ * 2. {@linkcode decideStart} decides from the latest answer of each node. The node continues with
+ *    its data, bootstraps a cluster, joins a cluster, stops with an error, or waits.
+ * 3. If the node waits, the next round follows after a pause. _News_ ends the pause early: a node
+ *    has a new hello, or is a new dialer (see below).
+ * 4. Once an empty directory has its member id, `enrollment.ts` calls `announce`, which is news for
+ *    the nodes that still wait.
+ *
+ * **Answering.** Anyone can send a question, with any hello. So `answer` stores a new hello in
+ * `#seen` only after a _check_: a question back to the address that this node knows for the sender.
+ * A node without data waits for the check before it answers; a node with data answers meanwhile.
+ * `decideStart` and `problem` use the stored hellos.
+ *
+ * **Dialers.** A _dialer_ is a node that has opened a connection to this node. A node without data
+ * adds a dialer to the nodes that it asks, if the dialer reports this node as a member
+ * (`dialedBy`). The configuration file may no longer name any node of the cluster.
  *
  * @module
  */

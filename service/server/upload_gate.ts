@@ -3,8 +3,24 @@
  * until then. `uploads.ts` explains why large requests wait, and keeps their reservations of
  * memory.
  *
- * With HTTP/2, each stream begins paused with a small window, and the gate resumes the stream. With
- * HTTP/1.1, which has no flow control, the gate pauses the whole socket.
+ * With HTTP/2, each stream begins _paused_: the client can fill the stream's first window, which is
+ * small, but the window isn't renewed until the gate _resumes_ the stream. With HTTP/1.1, which has
+ * no flow control, the gate pauses the whole socket. A large request goes through these stages:
+ *
+ * 1. The connection (`server_connection.ts`) _admits_ the request, which lets the gate decide:
+ *
+ *    ```text
+ *      admitBody      after the headers   a plain HTTP request, or a call with JSON
+ *      admitStream    after the headers   a gRPC call with a stream of requests
+ *      admitMessage   at the first data   any other gRPC call
+ *    ```
+ *
+ * 2. The request waits until `uploads` has reserved memory for its whole size.
+ * 3. The gate resumes the stream or the socket, and the client sends the rest.
+ * 4. When the call is over, the connection calls `remove`.
+ *
+ * A stream of requests is resumed at once. Each of its large messages then waits separately
+ * (`stream_uploads.ts`).
  *
  * Waiting for a window costs a round trip. So after a large request, a connection may become
  * _wide_: its next streams begin with a large window. A _proxied_ request is a request that the
@@ -143,20 +159,24 @@ export class UploadGate {
   }
 
   /**
-   * Lets the client send the rest of a request: at once, or when memory has been reserved for it.
-   * `bytes` is the size of the request, or null if the size is unknown. A request of unknown size
-   * goes on at once, without a reservation. Its bytes still count for `requestMemoryBytesMax`.
+   * Lets the client send the rest of a request. `bytes` is the size of the request, or null if the
+   * size is unknown. The first rule that applies decides:
+   *
+   * 1. The HTTP/2 stream isn't paused, the request has arrived completely, or the request is small
+   *    and so fits into the stream's first window: nothing needs to be done.
+   * 2. The size is unknown, the call is over, or the client is unauthenticated: the request goes on
+   *    at once, without a reservation. Its bytes still count for `requestMemoryBytesMax`. If an
+   *    unauthenticated client reserved memory, users would have to wait behind that client.
+   * 3. Otherwise, the request goes on when memory has been reserved for it.
    */
   #admit(stream: CallStream, bytes: number | null): void {
     const { owner, isPaused, isRemoteClosed } = stream;
     const isHttp2 = this.#http2 !== null;
     stream.isAdmitted = true;
     if ((isHttp2 && !isPaused) || isRemoteClosed) return;
-    // A small request fits into the window with which its stream began.
     if (bytes !== null && bytes <= LIMITS.initialWindowBytes / 2) return;
     const { client, openCalls, socket } = this.#options;
     const isOver = owner === null || !openCalls.has(owner);
-    // An unauthenticated client reserves no memory, because users would have to wait behind it.
     if (bytes === null || client.isUnauthenticated || isOver) {
       return this.resume(stream);
     }

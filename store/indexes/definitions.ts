@@ -3,6 +3,25 @@
  * this module changes these keys, and keeps them decoded in memory, because every write needs them.
  * Readers use `index_reader.ts`, which also knows past revisions.
  *
+ * `lifecycle.ts` moves an index between its states, and records each change with `save` or
+ * `delete`. A new index is building, and its build ends as ready or as failed. `save` sorts the
+ * definition into the maps that its state calls for:
+ *
+ * ```text
+ *   state      #stored   #active, #byId   #building   #untracked
+ *   building   yes       yes              yes         no
+ *   ready      yes       yes              no          while it lacks doubts
+ *   failed     yes       no               no          no
+ * ```
+ *
+ * So an index is _active_ if each write must update its entries. A definition has two forms in
+ * memory: the `StoredIndex` is the decoded value of its key, with the state and the progress of the
+ * build, and the `ActiveIndex` is what a write needs to compute entries (`entries.ts`).
+ *
+ * A write asks `covering` for the active indexes of its key. These are the indexes that were
+ * created for a prefix of the key ("own"), and the indexes that the key's tenant _inherits_: a
+ * declaration applies to each tenant, with the tenant in place of the placeholder.
+ *
  * @module
  */
 
@@ -67,7 +86,10 @@ export class Definitions {
    * search for the newly doubtful records has only reached `doubts.cursor` (`doubt_tracking.ts`).
    */
   readonly #untracked = new Map<Key, number>();
-  /** Made from `#active` when it is needed; null after a change. */
+  /**
+   * Finds the indexes of a key (`coverage.ts`). Made from `#active` when it is needed; null after a
+   * change.
+   */
   #coverage: Record<"own" | "declared", Coverage<ActiveIndex>> | null = null;
 
   constructor({ mvcc, writer, ownership }: DefinitionsNeeds) {
@@ -143,7 +165,7 @@ export class Definitions {
     return [...this.#stored.keys()].sort().map((key) => this.#stored.get(key)!);
   }
 
-  /** The indexes that are ready or are being built, and so must follow each write. */
+  /** The active indexes, in the order of their ids. */
   active(): ActiveIndex[] {
     // The order decides which of two errors a write gets, so it must not depend on whether this
     // replica has loaded the definitions from its disk, or has seen them being created.

@@ -1,9 +1,20 @@
 /**
- * The ready messages from which one hand-out chooses (`hand_out.ts`): the messages of one queue, or
- * the messages of all tenants of a declaration (`tenant_backlog.ts`).
+ * The ready messages from which one hand-out chooses: the messages of one queue (`QueueBacklog`),
+ * or the messages of all tenants of a declaration (`tenant_backlog.ts`). A backlog is a cursor over
+ * the _heads_ of these messages, the parts that stay in memory (`head.ts`).
  *
  * A _suspect_ is a message that may be what crashes its listeners, and so waits to run alone on a
  * listener that holds no other message.
+ *
+ * Each hand-out gets a new backlog, which `hand_out.ts` uses in this order:
+ *
+ * 1. It chooses a listener with room, and calls `peek` to see the next message for that listener.
+ * 2. If it assigns the message, it calls `take`. If the message is a suspect that can't run yet, it
+ *    calls `skipSuspects` instead. Then it goes on with the next message.
+ * 3. At the end, it reads `hasSuspects`. If that is false, it stops _draining_: keeping a listener
+ *    without new messages, so that the listener becomes empty for a suspect.
+ *
+ * Only the backlog of a declaration looks at the listener, and at what the suspects wait for.
  *
  * @module
  */

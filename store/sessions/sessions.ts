@@ -1,41 +1,51 @@
 /**
  * Client sessions recognize retried writes, so that each write is applied only once. A session
  * keeps the results of a client's latest writes by sequence number, until the client confirms with
- * `doneBelow` that it has received them.
+ * `doneBelow` that it has received them, or has given them up.
  *
- * Errors and writes that changed nothing are kept as well: the client may already have that result,
- * so a delayed copy of the write must not take effect later. Results with more than 1 KiB of
- * entries are kept without their values, which a retry reads from the history.
+ * For each log entry, the store first calls `expire`. For each command with a write id, it calls
+ * `admit`, whose docstring lists the refusals. If the write is admitted, the store runs it, and
+ * passes its final result to `remember`. At the end of the entry, it calls `flush`.
  *
- * A write that its client has given up, say after a timeout, may still wait in a frozen node. So
- * each attempt states how many writes the client has given up so far (`givenUp`), and the store
- * refuses an attempt that states fewer than it has heard of. The client sends a refused write
- * again only if it still waits for that write.
+ * ```text
+ *   no session ──remember──▶ open ──end, when the client closes──▶ ended
+ *                             │                                      │
+ *                             └─────────────▶ forgotten ◀────────────┘
+ * ```
  *
- * A client that closes ends its session. Other sessions expire when the client hasn't written for
- * `sessionTtlMs` of log time. If there are many, the longest-idle sessions go sooner, but only
- * after `sessionIdleMsMin`, so that a retry finds its result. Idle sessions take no memory
- * (`session_cache.ts`).
+ * An open session is forgotten when its client hasn't written for `sessionTtlMs` of log time. If
+ * there are many sessions or results, the longest-idle sessions go sooner, but only after
+ * `sessionIdleMsMin`, so that a retry finds its result. Idle sessions take no memory
+ * (`session_cache.ts`). An ended session has no results, and only refuses its client's writes. It
+ * is forgotten after `sessionTtlMs`, too, or when 10,000 later sessions have ended.
  *
- * A copy of a write can arrive after its session is gone, and must not pass for the write of a new
- * client. So each write states a log index from before its first attempt (`since`), and the store
- * keeps the index of the latest activity that it has forgotten (`forgottenIndex`). If `since` is
- * lower, the write may be among the forgotten ones, and is refused.
+ * **What is kept.** Errors and writes that changed nothing are kept as well: the client may already
+ * have that result, so a delayed copy of the write must not take effect later. Results with more
+ * than 1 KiB of entries are kept without their values, which a retry reads from the history.
+ *
+ * **Late copies.** A copy of a write can arrive after its session is forgotten, and must not pass
+ * for the write of a new client. So each write states a log index from before its first attempt
+ * (`since`), and the store keeps the index of the latest activity that it has forgotten
+ * (`forgottenIndex`). If `since` is lower, the write may be among the forgotten writes, and is
+ * refused. That involves no clock. A client that has a session is checked against the session's
+ * `knownSince` instead, which is at most the `forgottenIndex` from when the session began. Writes
+ * without an index, and writes through the APIs of etcd and Deno KV, lack this protection.
  *
  * ```text
  *   log ───────┬────────────────┬─────────────────┬──────────▶
  *        since: refused   forgottenIndex   since: accepted
  * ```
  *
- * That refusal is SESSION_EXPIRED, and involves no clock. The last 10,000 clients that have closed
- * are remembered by name, so that their sessions don't count as forgotten. Writes without an index,
- * and writes through the APIs of etcd and Deno KV, lack this protection.
+ * **Given-up writes.** A write that its client has given up, say after a timeout, may still wait in
+ * a frozen node. So each attempt states how many writes the client has given up so far (`givenUp`),
+ * like a fencing token, and the store refuses an attempt that states fewer than it has heard of.
+ * The client sends a refused write again only if it still waits for that write.
  *
- * `givenUp` works like a fencing token. `doneBelow` can't do that job, because it can't pass a
- * write while an older write is "unsettled": its client still waits for the result. And a list of
- * the given-up writes could add thousands of numbers to each command. The price is one more round
- * trip for other attempts that a later write has overtaken. The oldest unsettled write is exempt,
- * so no write starves. Reads don't reach the log, and so don't stop a write that was given up.
+ * `doneBelow` can't do that job, because it can't pass a write while an older write is "unsettled":
+ * its client still waits for the result. And a list of the given-up writes could add thousands of
+ * numbers to each command. The price is one more round trip for other attempts that a later write
+ * has overtaken. The oldest unsettled write is exempt, so no write starves. Reads don't reach the
+ * log, and so don't stop a write that was given up.
  *
  * @see docs/decisions.md#retried-writes-are-recognized-by-sessions-in-the-replicated-state
  * @module
@@ -200,9 +210,17 @@ export class Sessions {
   }
 
   /**
-   * Decides whether a write may be applied, and returns null if so. For a retry, returns the result
-   * of the first attempt. Returns an error if the write id is invalid or stale, if the write has
-   * overtaken a write that it must follow, or if there is no room for its result.
+   * Decides whether a write may be applied, and returns null if so. Otherwise, the first rule that
+   * applies gives the result. The session doesn't keep these refusals.
+   *
+   * 1. The write id is invalid: MALFORMED.
+   * 2. The client has ended its session: SEQUENCE_STALE.
+   * 3. The session has a result for the write, which is a retry: that result.
+   * 4. The client has confirmed the sequence number with `doneBelow`: SEQUENCE_STALE.
+   * 5. The write may be a late copy of a forgotten write: SESSION_EXPIRED.
+   * 6. The write may have been given up, or has overtaken a write that it must follow:
+   *    OUT_OF_ORDER.
+   * 7. There is no room for its result, or for a new session: OVERLOADED.
    */
   admit(writeId: WriteId, at: LogPosition): Result | null {
     const { client, sequence, doneBelow } = writeId;
