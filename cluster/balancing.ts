@@ -11,10 +11,10 @@
  * ```
  *
  * Every node has a `Balancing`, and calls `tick` on every tick and `receive` for every report.
- * Every node adds up how long the other members are down. The rest happens only on the leader of
- * `default`, every `DECIDE_TICKS`:
+ * Every node adds up how long the other members are down. Only the leader of `default` takes these
+ * steps, every `DECIDE_TICKS`:
  *
- * 1. `#isDecisionDue` skips steps 2 to 4 while nothing changes.
+ * 1. `#isDecisionDue` skips steps 2 to 4 while nothing changes, but for at most `unevenMs`.
  * 2. `state` joins the members, the catalogue and the last report about each group.
  * 3. The balancer decides. Each decision is proposed once, as the group's new list of hosts. The
  *    first host should lead, so a transfer of leadership only reorders the list.

@@ -114,8 +114,8 @@ export class PendingOperation
    * A `PipelineOperation` without its timeout. It is encoded during the call, so that the program
    * can reuse its buffers at once, and a retry sends the same operation.
    *
-   * Protobuf merges two encodings that follow each other, so later fields are put in front of these
-   * bytes, and the request is never encoded again. An attempt sends:
+   * Protobuf merges two encodings that follow each other, so the fields that are known only later
+   * go in front of these bytes, and the request is never encoded again. An attempt sends:
    *
    * ```text
    *   timeout        operations to follow   id, sequence, request

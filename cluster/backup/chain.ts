@@ -11,10 +11,10 @@
  * A restore of one group takes three steps:
  *
  * 1. `chainsOf` builds the chains from the descriptions of the sections, and reads no file.
- * 2. The restore chooses a chain and a {@linkcode Stop} in it: the chain's `end`, or the result of
- *    `stopAtTime` or `stopAtRevision`, which search the timelines of the sections.
+ * 2. The restore chooses a chain and a {@linkcode Stop} in it: usually the chain's `end`, or the
+ *    result of `stopAtTime` or `stopAtRevision`, which search the timelines of the sections.
  * 3. The restore reads each part of the state at that stop. These methods are independent of each
- *    other, and each reads its own frames (`frame.ts`) from the files:
+ *    other, and each reads the frames that it needs (`frame.ts`) from the files:
  *
  * ```text
  *   method     begins with the full section's   and then applies, up to the stop

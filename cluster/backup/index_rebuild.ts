@@ -237,7 +237,7 @@ class Rebuild {
    *
    * - The version is so new that the timeline has all its renewals.
    * - The old index can still be read for this version.
-   * - The timeline has a renewal of the version, and lacks no entries after its first renewal.
+   * - The timeline has a renewal of the version, and has no gap after any renewal.
    */
   #isDoubtful(record: KeyVersion): boolean {
     const { lease, position } = record;

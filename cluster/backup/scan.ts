@@ -149,7 +149,7 @@ export async function scanNext(
     } else {
       extend(open, { type, start: offset, end: reader.offset });
       if (type !== "versions" || onProgress === undefined) continue;
-      // The position of the frame's first block tells about how much of the section has been read.
+      // The position of the frame's first block shows roughly how much of the section is read.
       const [[position] = [0]] = packedBlocks(body);
       const share = position / open.end.position;
       const groups = found.sections.length + share;

@@ -19,8 +19,8 @@
  * Before each frame, the journal calls `refill`, and then `take` if the frame doesn't fit into the
  * current segment. At the pace "background", both may say that the frame must wait, and the journal
  * tries again after `onSynced`. The journal calls `startChores` after it has begun a frame's sync,
- * after a release, and after each `onSynced`. `startChores` and `refill` choose the first chore
- * that applies:
+ * after a release, and after each `onSynced`. `startChores` chooses the first chore that applies,
+ * and so does `refill` while the reserve is low (`LOW_SHARE`):
  *
  * 1. Reuse the oldest released segment if spares are wanted (`SPARES_MIN`), and the segment has at
  *    most twice the usual size. Otherwise delete that segment.

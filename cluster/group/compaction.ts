@@ -113,7 +113,7 @@ export class CompactionPolicy {
    *
    * To save log entries, both ages count only as often as {@linkcode AGE_STEPS} allows, and the
    * number of revisions counts only once it exceeds its limit by {@linkcode STEP_REVISIONS}, or by
-   * a tenth of the limit.
+   * a tenth of the limit if that is less.
    */
   next(
     now: {
@@ -255,20 +255,17 @@ interface Pin {
  * - There is a {@linkcode Shortage}.
  * - The removal is _forced_, because a client or a scarce disk waits for the space.
  *
- * **How fast it runs.** Ordinarily, only a little faster than the writes. All replicas begin at the
- * same time, and at full speed, they would slow a busy cluster to a quarter for seconds.
+ * **How fast it runs.** A removal ordinarily runs only a little faster than the writes. All
+ * replicas begin at the same time, and at full speed, they would slow a busy cluster to a quarter
+ * for seconds.
  *
- * **How far it goes.** To `compactRevision`, or to the oldest pinned revision if that is lower. A
- * pin below the revision of a removal in progress pauses that removal. Each pin expires after
- * `pinnedHistoryMsMax`, and is ignored earlier in these cases:
+ * **How far it goes.** A removal goes up to `compactRevision`, or to the oldest pinned revision if
+ * that is lower. A pin below the revision of a removal in progress pauses that removal. Each pin
+ * expires after `pinnedHistoryMsMax`, and is ignored earlier in these cases:
  *
- * ```text
- *   pin                     ignored during              from
- *   of a read               any shortage                SHORTAGE_PIN_MS after the pin
- *   of a backup             a shortage of the disk      SHORTAGE_PIN_MS after the backup began
- *   of ALL_ROWS, besides    a forced removal, or while  the start
- *                           the disk is full
- * ```
+ * - A read's pin is ignored during any shortage, once the pin is `SHORTAGE_PIN_MS` old.
+ * - A backup's pin is ignored during a shortage of the disk, once the backup has run for that time.
+ * - A pin of `ALL_ROWS` is also ignored at once if the removal is forced, or the disk is full.
  */
 export class RowRemoval {
   /**

@@ -11,11 +11,11 @@
  * 3. `merge` lets the key index, an LSM tree, merge its layers. The versions whose rows are removed
  *    stay in the key index until a merge drops them.
  *
- * While a removal or a merge is under way, the group calls its method in every tick. An idle
- * (quiescent) group calls only `removeRows` and `merge`.
+ * While a removal or a merge is under way, the group calls `removeRows` or `merge` in every tick.
+ * An idle (quiescent) group never calls `dropLog`.
  *
- * The less room the disk has (`../disk/room.ts`), the less these jobs wait. Each row also applies
- * at the later levels:
+ * The less room the disk has (`../disk/room.ts`), the less this work waits. The rules of each level
+ * also apply at the later levels:
  *
  * ```text
  *   limited   After an operator's compaction, the removal begins at once and runs at full speed.
@@ -23,7 +23,8 @@
  *   tight     Every removal begins at once and runs at full speed. Pins and holds give way, and
  *             less of the log stays.
  *   full      After any compaction, the key index drops the removed versions without waiting.
- *             The rows and logs that a full backup has pinned are removed, too.
+ *             A full backup's pin keeps no rows, and no longer keeps the timeline and the message
+ *             log from being shortened.
  * ```
  *
  * @module
