@@ -20,7 +20,8 @@
  * 1. `refresh` computes each stale load anew from the facts.
  * 2. `leastBusy` names a listener, and the hand-out chooses messages for that listener.
  * 3. `plan` or `planAlone` adds these _planned_ messages to the load, so that the next choice sees
- *    them. Or `setAside` hides a listener for the rest of the hand-out. Back to step 2.
+ *    them. Or `setAside` hides a listener for the rest of the hand-out. Then the hand-out repeats
+ *    from step 2.
  * 4. The store carries out the plan, and `message_heads.ts` calls `file` for each message.
  *
  * Step 3 changes no fact, and marks the load as stale. So the next `refresh` forgets the plan, and

@@ -3,12 +3,14 @@
  * hands ready messages to the listeners that `hand_out.ts` chooses. So the commit that enqueues a
  * message, or completes the previous one, also claims it, and listeners neither poll nor compete.
  *
- * A listener is a key that is attached to a lease. Its "stream" is the call of `Listen` that sends
- * it its messages, and is named by a random number. A listener for all tenants can also set a
- * "capacity": how many messages it wants to hold at once in this shard (`capacities.ts`).
+ * A listener is a key that is attached to a lease. It is "lost" when that lease ends. Its "stream"
+ * is the call of `Listen` that sends it its messages, and is named by a random number. A listener
+ * for all tenants can also set a "capacity": how many messages it wants to hold at once in this
+ * shard (`capacities.ts`).
  *
- * A listener is "active", or "stopped": it then has the concurrency 0, and gets no new messages,
- * but can still `report` on and `finish` the messages that it holds. These methods change that:
+ * A listener is "active" or "stopped". A stopped listener has the concurrency 0, and gets no new
+ * messages, but can still `report` on and `finish` the messages that it holds. These methods change
+ * a listener's state:
  *
  * | Method              | Cause                    | Afterwards | Takes back the messages that |
  * | ------------------- | ------------------------ | ---------- | ---------------------------- |
@@ -17,6 +19,9 @@
  * | `stop`              | the program asks for it  | stopped    | the program hasn't started   |
  * | `stop` with `leave` | the program asks for it  | removed    | the listener holds           |
  * | `lose`              | the lease has ended      | removed    | the listener holds           |
+ *
+ * `listen` takes messages back only from a listener for all tenants. After a restore or a split,
+ * `removeAll` also removes listeners, which must hold no messages by then.
  *
  * Each message goes back with a reason (`Release` in `messages.ts`), and usually becomes ready
  * again. Only the last two rows can count the delivery as an attempt: `leave` for the started

@@ -29,9 +29,9 @@
  * 1. If `succeed` has made the success final while the handler still ran, the delivery counts as
  *    completed, even if it then fails or its listener is lost. But `clear` just removes it.
  * 2. If the message has a rerun, the rerun replaces the message, however the delivery has ended.
- * 3. A completed message goes to `kept_messages.ts`. A failed message waits for its retry, or dies
- *    if it has no retry left or its listener gives up. A released message is ready again at its
- *    former place, or dies after `CRASHES_MAX` crashes.
+ * 3. Otherwise, a completed message goes to `kept_messages.ts`. A failed message waits for its
+ *    retry, or dies if it has no retry left or its listener gives up. A released message is ready
+ *    again at its former place, or dies after `CRASHES_MAX` crashes.
  *
  * A message has three parts (`proto/entry.proto`). Its _body_ is what the enqueue wrote, such as
  * the payload. Its _note_ has the errors, the progress and the result that handlers have reported.

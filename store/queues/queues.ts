@@ -5,10 +5,12 @@
  * 1. `runTimers` handles what has become due: delayed messages, kept messages and schedules. A
  *    queue also has a timer of its own, `state.wakeAtMs`, for work that has to wait, as at a rate
  *    limit. The time 0 means that this timer isn't set.
- * 2. The commands change queues. A transaction does so through `changeTogether`. Whenever the lease
- *    of a listener has ended, `followExpiries` gives back the listener's messages.
+ * 2. The commands change queues. A transaction does so through `changeTogether`.
  * 3. `endEntry` _serves_ each queue that has changed: it hands the ready messages to listeners, and
  *    saves the queue's state, or _closes_ an unused queue, which removes it from the index.
+ *
+ * The lease of a listener can end before step 1, or in a command. In both cases, `followExpiries`
+ * gives back the listener's messages before the next command.
  *
  * To _open_ a queue (`QueueChanges.open`) is to get it from the index, where it is added if
  * necessary, and to note it as changed. So a call of `open` has an effect even if its result isn't

@@ -4,19 +4,19 @@
  * after the present. So any number of missed occurrences becomes one message.
  *
  * To _wind_ a timer is to aim it at that next occurrence. `declare` winds the timer of a new
- * schedule, or of a schedule whose timing has changed. The timer of an interval is then _set_, and
- * the timer of a cron expression is _unplanned_:
+ * schedule, or of a schedule whose timing has changed. The timer of an interval is then _planned_,
+ * and the timer of a cron expression is _unplanned_:
  *
  * | State     | Deadline | What ends the state                                                   |
  * | --------- | -------- | --------------------------------------------------------------------- |
  * | unplanned | none     | `plan` sets the timer to the time that the leader has computed        |
- * | set       | yes      | `occur` enqueues and winds; without room, it makes the timer overdue  |
+ * | planned   | yes      | `occur` enqueues and winds; without room, it makes the timer overdue  |
  * | overdue   | none     | `plan` enqueues and winds, if there is room                           |
  *
  * `plan` runs for the leader's command `planSchedules` (`cluster/group/schedule_planner.ts`). Only
  * the leader evaluates cron expressions, because replicas may have different time zone data, and
- * would diverge. If the leader can't compute a time, the timer is in none of these states: it has
- * no deadline until a later `plan` gives it one.
+ * would diverge. If the leader can't compute a time, the timer is in a fourth state, _timeless_: it
+ * has no deadline until a later `plan` gives it one.
  *
  * A timer becomes overdue if it expires while the quota or the disks are full. It then waits until
  * the leader sees room. Retries at fixed times would use up the disk space that is reserved for

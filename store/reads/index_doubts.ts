@@ -20,7 +20,8 @@
  *   if only clients that can't write have the newest upgrade of the schema, because only a write
  *   makes an index track an upgrade. `mayFindAny` then takes every record that has changed since
  *   the client's last check for doubtful, and `page` reads each such record to learn its kind. That
- *   is as safe, but the first check reads all records.
+ *   is as safe, but the first check reads all records. A command can't search by changes, so
+ *   in a command, `mayFindAny` returns true instead.
  *
  * @module
  */

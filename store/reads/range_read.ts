@@ -7,12 +7,14 @@
  *   pages    the same keys again ─▶ their values from disk      at the pace of the client
  * ```
  *
- * A node answers a request with one `RangeReader`, in this order (`service/read_queue.ts`):
+ * For a response of any size, a node uses one `RangeReader` in this order (`respond` in
+ * `service/read_queue.ts`):
  *
  * 1. It runs the steps of `select` for each range of the request, and gets a `Selection`.
  * 2. If the response isn't small and complete after the first step, the node calls `forget`, and
  *    waits for a slot for large responses. It waits again if `isSortingMany` becomes true.
- * 3. It iterates over `Selection.pages`, and counts `sortedKeyBytes` in a budget meanwhile.
+ * 3. It iterates over `Selection.pages`. While it streams a large response, it counts
+ *    `sortedKeyBytes` in a budget.
  *
  * Both passes see the same state. The second pass takes its keys from the first source that fits:
  *

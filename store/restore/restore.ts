@@ -26,13 +26,14 @@
  *
  * ```text
  *   state       isLoading   id              the group gets there by
- *   usable      false       any             `commit`, or `cancel` without `failedId` (`#discard`)
+ *   usable      false       any             `commit`, or `#discard`
  *   loading     true        the restore's   `begin` with a `revision`
  *   abandoned   true        empty           `cancel` with `failedId` (`#undo`), or a bad version
  * ```
  *
  * A new group is usable, and has no `RestoreState`. An abandoned group is empty and still hidden,
- * and accepts no further `load` until the next `begin`.
+ * and accepts no further `load` until the next `begin`. `#discard` leaves a group empty and usable.
+ * It runs for a `cancel` without `failedId`, and for a `begin` that replaces an unfinished restore.
  *
  * The store can't tell whether a `dkv restore` has died or is only slow. So `begin` discards any
  * unfinished restore of the same databases. Each restore has its own id, so further steps of the

@@ -4,8 +4,8 @@
  * Otherwise, short-lived programs would fill the memory, once for each shard, with sessions that
  * nobody uses again. The contents of the cache differ between replicas, and affect no result.
  *
- * Each activity moves a session to the next _place_, which is the number of its row. So the session
- * that has been idle for longest has the lowest place:
+ * Each activity moves a session to the next _place_, which is the number of its row. So the open
+ * session that has been idle for longest has the lowest place:
  *
  * ```text
  *   place   1 ─── only on the disk ───┬─── cached ───▶      ENDED_PLACE ─── ended ───▶

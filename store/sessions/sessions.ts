@@ -1,7 +1,7 @@
 /**
  * Client sessions recognize retried writes, so that each write is applied only once. A session
  * keeps the results of a client's latest writes by sequence number, until the client confirms with
- * `doneBelow` that it has received them, or has given them up.
+ * `doneBelow` that it has received the results, or has given the writes up.
  *
  * For each log entry, the store first calls `expire`. For each command with a write id, it calls
  * `admit`, whose docstring lists the refusals. If the write is admitted, the store runs it, and

@@ -9,11 +9,11 @@
  *   changes for it (`changed_rows.ts` finds them) until it has caught up.
  *
  * ```text
- *   add, from now on or later ──▶ live ──▶ ended
- *                                 │  ▲       ▲
- *                    falls behind │  │ caught up
- *                                 ▼  │       │
- *   add, from a past revision ──▶ late ──────┘
+ *   add, from now on or later ──▶ live ─────────────▶ ended
+ *                                 │  ▲                  ▲
+ *                    falls behind │  │ catches up       │
+ *                                 ▼  │                  │
+ *   add, from a past revision ──▶ late ─────────────────┘
  * ```
  *
  * Starting at its first revision, a watcher gets every matching change exactly once and in order,
@@ -27,8 +27,9 @@
  * - the changes take too many bytes or deliveries, or their previous entries take too long to read;
  * - a large command has changed too much to keep in memory until its end (`UnkeptChanges`);
  * - a snapshot has skipped the changes (`replaceStore`);
- * - its shard splits. The watcher then stays late. It gets the changes up to the split, and is
- *   canceled with WRONG_SHARD, so that its client continues in both new shards.
+ * - its shard splits, unless it is one of the node's own watchers. The watcher then stays late. It
+ *   gets the changes up to the split, and is canceled with WRONG_SHARD, so that its client
+ *   continues in both new shards.
  *
  * A watch ends when its consumer stops it, or with an error: see `WatchOptions.cancel`.
  *
