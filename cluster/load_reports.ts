@@ -14,7 +14,7 @@
  * which is the last line. To save work, most reports leave out the dormant replicas, which are idle
  * and get no ticks (`cluster/replicas/dormancy.ts`). `tick` sends three kinds of report:
  *
- * | Kind     | When                               | State of         | Load, if it is the leader |
+ * | Kind     | When                               | State of         | Load of (leaders only)    |
  * | -------- | ---------------------------------- | ---------------- | ------------------------- |
  * | regular  | every `REPORT_TICKS`               | the non-dormant  | the non-dormant           |
  * | complete | instead of a regular report        | all replicas     | all replicas              |
@@ -26,7 +26,8 @@
  *
  * A complete report follows each change that could leave another node without the facts about the
  * dormant replicas: a new term or leader of `default`, a replica that begins or ceases to be
- * dormant, an urgent report, or the arrival of a changed report.
+ * dormant, an urgent report, or the arrival of a changed report. Without such a change, a report is
+ * complete every `COMPLETE_TICKS`.
  *
  * @module
  */

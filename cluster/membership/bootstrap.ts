@@ -24,7 +24,8 @@
  *
  * **Dialers.** A _dialer_ is a node that has opened a connection to this node. A node without data
  * adds a dialer to the nodes that it asks, if the dialer reports this node as a member
- * (`dialedBy`). The configuration file may no longer name any node of the cluster.
+ * (`dialedBy`). That helps if the cluster has removed or moved all other nodes of the configuration
+ * file.
  *
  * @module
  */

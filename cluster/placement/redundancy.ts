@@ -26,6 +26,9 @@
  * | `zoneLosses`                          | nothing, but marks what rests on missing reports     |
  * | `withoutMajority`, `healthOf`         | `INTACT`                                             |
  *
+ * In a new group (`#isNew`), the answers that overlook `UNKNOWN` or `INTACT` overlook every
+ * shortfall but "unreachable".
+ *
  * No flag forces the removal of a member that a group needs, because an empty directory may only be
  * a wrong `--data`. An operator deletes the lost database instead.
  *
@@ -587,8 +590,9 @@ export class Redundancy {
    * 2. The group lacks an intact majority, and so can't be repaired. Don't wait.
    * 3. This node's replica votes. Wait while it is catching up, unless the node is full: a full
    *    node gets no copy, so it would wait for ever.
-   * 4. This node's replica doesn't vote yet. Wait, unless it is the target of a move whose old
-   *    replicas are up, because they vote until this replica does.
+   * 4. This node's replica is among the group's `replicas`, but doesn't vote yet. Wait, unless it
+   *    is the target of a move whose old replicas are up, because they vote until this replica
+   *    does.
    * 5. The group's `replicas` lack this node. Wait if the group lacks a replica that the balancer
    *    is about to add, since this node may get it. That applies only if this host has joined after
    *    the bootstrap (`isRejoined`), or has had a replica of the group that didn't vote

@@ -16,8 +16,9 @@
  * - An _awake_ replica gets ticks. If its group is idle, the group can become _quiescent_: it sends
  *   no heartbeats (`../group/quiescence.ts`). `dormancy.ts` then has `settle` called, to learn
  *   whether the replica has work left.
- * - A _dormant_ replica gets no ticks. A use or a near deadline _rouses_ it, and `skipTicks` makes
- *   up for the missed ticks. Despite its name, `wake` isn't this change of state.
+ * - A _dormant_ replica gets no ticks. A use, a near deadline or a change of its surroundings, such
+ *   as the node's connections, _rouses_ it. `skipTicks` then makes up for the missed ticks. Despite
+ *   its name, `wake` isn't this change of state.
  * - A _halted_ replica writes and sends nothing, for good. `replicas.ts` halts a replica when the
  *   node stops or removes it, and after an error that was passed to `fail`. That error stops the
  *   whole node, unless it is damage to the own file of a replica other than `default`.

@@ -18,7 +18,8 @@
  * - _Postponed:_ the commit has failed for lack of space. Phases 1 and 2 give up if that happens to
  *   the commit that they need.
  * - _Held up_ or _pinned:_ a reader of an older state keeps a checkpoint from copying the log.
- *   While that affects much of the log, phase 3 moves no pages, except on a tight or full disk.
+ *   Phase 3 moves no pages while the log is pinned. Unless the disk is tight or full, it also moves
+ *   no pages while the log is held up and has a backlog.
  * - _Backlog:_ the checkpoints are behind or held up. Phase 2 tries to empty the log, and gives up
  *   if a reader or a full disk makes the backlog stay.
  * - _Frozen:_ the file is about to be replaced or deleted. All phases give up.

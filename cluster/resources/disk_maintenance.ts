@@ -15,7 +15,7 @@
  * Each measurement (`#checkSpace`) also decides whether the disk is full:
  *
  * - The disk becomes full at once if `#spareBytes` is below `ROOM_BYTES.full`, if the storage of a
- *   replica reports a full disk, or if a replica can't be opened for lack of space.
+ *   replica reports a full disk, or if an existing replica can't be opened for lack of space.
  * - The disk recovers when none of these reasons has held for `RECOVERY_TICKS`. While the disk is
  *   full, `#spareBytes` has a higher threshold: `ROOM_BYTES.recovered`, or `#settledBytes` plus
  *   `GAINED_BYTES` if that sum is lower.

@@ -7,7 +7,7 @@
  * Three things begin a check:
  *
  * - `tick` begins the _first check_ of each new store.
- * - The regular verification of the node's files (`verification.ts`) calls `check`.
+ * - The regular verification of the node's files (`verified_files.ts`) calls `check`.
  * - `receive` begins an _answer_: a faster check of a group whose replica on another node has
  *   failed. A defect in dkv can strike all replicas alike, and their last checks may be a day old,
  *   so an earlier pass isn't enough.
@@ -31,8 +31,8 @@
  *   all but a receiver's failed    isBestSource    may send that receiver a snapshot
  * ```
  *
- * Otherwise, a failed replica sends no snapshot, and it also tries to hand its leadership over. So
- * the copy for a repair comes from a replica that has passed.
+ * Whatever the verdicts, a failed replica tries to hand its leadership over. It sends no snapshot
+ * unless it `isBestSource`. So the copy for a repair comes from a replica that has passed.
  *
  * The checks take 4% of the time of a busy node, and about half the time of a quiet node. They
  * don't cover past revisions. A check never ends while programs add keys in descending order faster
