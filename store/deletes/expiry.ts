@@ -6,10 +6,11 @@
  * The _backlog_ is the expired keys that one batch couldn't take. `store.ts` calls this module in
  * this order for a log entry:
  *
- * 1. `beginEntry` advances `untilMs`, the time up to which keys have expired, and ends the leases
- *    that have just run out. It grants the entry the work of one batch. If an earlier entry has
- *    left a backlog, it grants only the _debt_ of step 4: if each entry took a batch of the
- *    backlog, a write would wait for as many batches as there are entries in flight.
+ * 1. `beginEntry` advances `untilMs`, the time up to which keys have expired. It ends a batch of
+ *    the leases that have just run out, unless older leases are still waiting. It grants the entry
+ *    the work of one batch of keys, or only the _debt_ of step 4 if an earlier entry has left a
+ *    backlog. If each entry took a batch of the backlog, a write would wait for as many batches as
+ *    there are entries in flight.
  * 2. `deleteOldest` spends that work on the keys with the earliest deadlines.
  * 3. If expired keys are left, `deleteUsedBy` deletes the expired keys in the footprint of a
  *    command before the command runs. Afterwards, `deleteInTheWay` deletes the expired keys that
@@ -18,7 +19,7 @@
  *    command's work on the backlog, so that these writes can't enlarge the backlog.
  *
  * While `isBehind` is true, the leader proposes the command `expire`, one at a time. Each runs
- * `advance`, which deletes one batch of the backlog.
+ * `advance`, which deletes one batch of the backlog, and goes on with the leases that are left.
  *
  * A lease is _due_ once it has run out. `endLease` deletes its keys in one revision if they fit
  * into a transaction. Otherwise, the lease is _ending_ until `advance` has deleted its last batch.

@@ -9,14 +9,15 @@
  * ```
  *
  * An index can have millions of entries, so they are added and deleted in _steps_ of bounded size.
- * A step here is the share of one command, which may itself pause in between. The progress is
- * stored in keys, so the work goes on after a restart, a snapshot or a restore.
+ * A step here is the work of one command, however often that command pauses. The progress is stored
+ * in keys, so the work goes on after a restart, a snapshot or a restore.
  *
  * 1. `create` stores the definition with a free _id_, a small number that the keys of all its
  *    entries have (`layout.ts`). It makes the first step, which is the only one for a small index.
  * 2. The leader proposes the other steps (`cluster/group/index_steps.ts`). Each runs `advance`,
  *    which indexes the next records (`build.ts`), until the index is ready or has failed.
- * 3. `drop` deletes the definition, in any state, and makes the first step of deleting the entries.
+ * 3. `drop` deletes the definition, in any state. Unless the index has failed, `drop` also makes
+ *    the first step of deleting the entries.
  * 4. The entries that a drop or a failed build leaves are _discarded_. `advance` deletes them, and
  *    only then is their id free again.
  *

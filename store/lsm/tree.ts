@@ -21,7 +21,7 @@
  *    in _debt_, by three bytes for each written byte.
  * 2. `plan` _freezes_ a full memtable, and begins its _flush_: a merge with that memtable as its
  *    only input. A new memtable takes the writes. Only one flush runs at a time.
- * 3. `mergeStep` advances a merge. A writer must have it called while a merge is in debt (after
+ * 3. `mergeStep` advances a merge. Before a writer goes on, such steps must pay all debts (after
  *    Sears and Ramakrishnan, "bLSM", 2012). So each merge ends before its tier is full again, and
  *    no write waits for a whole merge. Merges also work ahead in the background. There, they fill
  *    SQLite's write-ahead log only up to its limit, and wait while a reader holds up checkpoints.
@@ -34,7 +34,7 @@
  * - Otherwise, the newest runs: when reads have spent about the time of their merge on skipping
  *   tombstones (as with the seeks of LevelDB 1.23). For this rule and the first, `plan` freezes the
  *   memtable even if it isn't full, and the merge begins when that flush ends (`#dueRuns`).
- * - About four runs of similar size: whenever a merge has ended.
+ * - About four runs of similar size: if there are such runs when a merge ends.
  * - Runs of unequal size: at `consolidate`, while few keys change, so that reads search fewer runs.
  *
  * A merge needs no room for a second copy. Only a memtable is stored twice during its flush, so

@@ -9,7 +9,8 @@
  *   4. otherwise                                              restores the earlier values
  * ```
  *
- * The first case that applies wins. A value is compared together with its lease or deadline.
+ * The first case that applies wins. A value is compared together with its lease or deadline, but a
+ * later deadline usually doesn't count as a change (`compareKeys`).
  *
  * A node first reads the history (`service/grpc/history.ts`), and puts the keys of the write into
  * the command, each with its value and lease from before the write. A key without a value didn't
