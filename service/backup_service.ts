@@ -16,7 +16,7 @@
  * 3. It sends the section of each of these groups, after a linearizable read. The section comes
  *    from this node's replica (`replica_reader.ts`), or is _relayed_ from another node (`#group`).
  *
- * The two kinds of backup differ in step 3:
+ * The two kinds of backup differ as follows. Only the first row also applies to `default`:
  *
  * |                      | Full                       | Incremental                              |
  * | -------------------- | -------------------------- | ---------------------------------------- |

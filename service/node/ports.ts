@@ -1,15 +1,15 @@
 /**
  * The ports of a node, with its certificate: the gRPC port, which also answers some plain HTTP, and
- * an optional HTTP port (`../server/node_routes.ts`). They open before the node has loaded its data
- * or has joined its cluster, because health checks, metrics and starting peers need answers
- * meanwhile. `node.ts` takes them through these stages:
+ * an optional HTTP port (`../server/node_routes.ts`). They open before the node has joined its
+ * cluster, and during a slow load of its data, because health checks, metrics and starting peers
+ * need answers meanwhile. `node.ts` takes them through these stages:
  *
  * 1. `listen` opens the ports. The gRPC calls of clients wait for the APIs. If the start takes
  *    long, `listen` or `node.ts` calls `setNotReady` without `isBrief`, and the server then refuses
- *    these calls with NO_LEADER. The HTTP APIs respond with 503, and the metrics lack the figures
- *    of the databases.
- * 2. The node has loaded its data, so `host()` is no longer null. The readiness and the metrics now
- *    come from that object (`cluster/host.ts`), which has the replicas and the peers.
+ *    these calls with NO_LEADER. Until stage 3, the HTTP APIs respond with 503.
+ * 2. The node has loaded its data, so `host()` is no longer null. The readiness and the figures of
+ *    the databases now come from that object (`cluster/host.ts`), which has the replicas and the
+ *    peers. `node.ts` waits briefly for the load, so a quick load ends before stage 1.
  * 3. `openApis` sets `apis`, and `node.ts` ends the start with `setNotReady(null)`. The waiting
  *    calls are served, and the HTTP APIs work.
  *
