@@ -260,8 +260,10 @@ class TransactionRun {
   }
 
   /**
-   * The run's only delete of users; undefined if the run has none or several, or has set a foreign
-   * key. In each `deleteMany`, Better Auth runs the program's hooks for the first `rows` rows.
+   * The run's only delete of users. Undefined if the run has none or several, if it has updated a
+   * foreign key, or if the program has begun the transaction itself.
+   *
+   * In each `deleteMany`, Better Auth runs the program's hooks for the first `rows` rows.
    * `hooked` makes the batches leave these rows to the transaction, so that their hooks still run.
    */
   deletionFrom(users: Table, rows: number): Deletion | undefined {

@@ -95,13 +95,13 @@ const LAG_MAX = 1000;
  * Without a login, the summary is a node's warning, or says only whether writes are accepted.
  * Otherwise, the first verdict that applies wins. With these verdicts, `acceptsWrites` is false:
  *
- * 1. A node's warning, unless a shard lacks its majority: the next verdicts name the cause of that.
+ * 1. A node's warning, unless a shard lacks its majority. The next verdicts then name the cause.
  * 2. `no majority`: too few voters of `default` are running.
  * 3. `cannot accept writes`: the view's node refuses writes, or no majority of the voters has room,
  *    or no node is both ready and has room.
  * 4. `no majority for SHARD`.
  *
- * With the verdicts of `survivalOf`, it is true, and a text about zones may follow:
+ * With the verdicts of `survivalOf`, `acceptsWrites` is true, and a text about zones may follow:
  *
  * 5. `cannot lose another node`, because a node has a damaged file.
  * 6. `a single node, for development`.

@@ -6,8 +6,9 @@
  *
  * `withUnknownFields` calls `movedFields` first, and then `rebuiltField`. In both, `input` is
  * the new value as the program has returned it, before the schema has _stripped_ the fields that it
- * doesn't know. For example, the schema knows only `id`, and the store has
- * `[{ id: 1, note: "a" }, { id: 2 }]`:
+ * doesn't know.
+ *
+ * For example, the schema knows only `id`, and the store has `[{ id: 1, note: "a" }, { id: 2 }]`:
  *
  * - An update reverses the array. `movedFields` finds `note` in the second element, and the write
  *   keeps it there.
