@@ -7,9 +7,10 @@
  * it returns as `storeRevision`. `view_reader.ts` takes each run through these steps:
  *
  * 1. At its first read, the run calls `enter`, and gets what the views with its shard key share.
- * 2. If the view has missed no change since its last run, and has the same shard key, the run calls
- *    `join`. It gets the newest snapshot, if that snapshot has the changes that the run must see.
- *    Otherwise, `join` waits while another run pins, and looks again.
+ * 2. If the view's last run has succeeded with the same shard key, and the view has missed no
+ *    change since then, the run calls `join`. The run gets the newest snapshot, if that snapshot
+ *    has the changes that the run must see. Otherwise, `join` waits while another run pins, and
+ *    looks again.
  * 3. A run that hasn't got a snapshot pins one itself. It announces its request with `expect`,
  *    unless an earlier write holds the request up, and passes the response to `open`.
  * 4. The run's reads go through the snapshot's `answer`, so equal reads are sent once. Errors are

@@ -7,10 +7,11 @@
  * 1. At the run's first read, `pin` chooses the _snapshot_ that all its reads see: a revision, with
  *    the answers that the client's views have got there (`snapshots.ts`). The run joins the newest
  *    snapshot of its shard key if that snapshot is as new as `after` demands. Otherwise, the run
- *    asks the store for the current revision, and other runs may wait to join that snapshot.
+ *    may wait for a snapshot that another run has requested, or else asks the store for the current
+ *    revision.
  * 2. `get`, `count`, `list`, `query`, `shareCall` and `totals` make the reads, through `#answer`.
- * 3. After the run, the view calls `end`. It _keeps_ `answers` for its next run, and drops each
- *    answer that a change touches (`kept_answers.ts`).
+ * 3. After the run, the view calls `end`. The view _keeps_ `answers` for its next run, and drops
+ *    each answer that a change touches (`kept_answers.ts`).
  *
  * The answer to a read comes from the first of these sources:
  *

@@ -7,8 +7,8 @@
  * 2. The pool takes it from there when a _credit_, one unit of the listener's `concurrency`, is
  *    free (`handler_pool.ts`), and calls `handle` (`running`). `handle` checks the message's
  *    schema, asks `#admit` whether the handler may still start, and runs the program's handler.
- *    While the handler waits for a call that gets no answer, `shared_pool.ts` takes the credit away
- *    (`stalled`).
+ *    Only a listener for all tenants (`shared_pool.ts`) takes the credit away while the handler
+ *    waits for a call that gets no answer (`stalled`).
  * 3. `#conclude` decides what follows the run. Usually, the session sends the store a finish, which
  *    completes the message, fails it, or gives it back, and the pool frees the credit (`ended`).
  *    But a handler may have failed through no fault of its own, for example at a used-up quota. Its

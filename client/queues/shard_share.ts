@@ -15,8 +15,9 @@
  * that it doesn't keep other jobs from running. The shard still counts the job, so the capacity
  * can be higher than the credits.
  *
- * The pool starts no job of a _silent_ shard. The share measures the following waits in `tick`,
- * which the pool's timer calls. Each wait may last `SILENCE_TICKS`.
+ * The pool starts no job of a _silent_ shard. Each of the following waits may last `SILENCE_TICKS`.
+ * The pool measures the wait of a job's call, and then calls `probe`. The share measures the other
+ * waits in `tick`, which the pool's timer calls.
  *
  * ```text
  *   waiting too long for          consequence          until
@@ -26,8 +27,6 @@
  *   a job, despite a backlog      `wanted` becomes 0   the shard reports a backlog again
  *   and a free credit
  * ```
- *
- * Only the wait of a job's call is measured by the pool, which then calls `probe`.
  *
  * @module
  */

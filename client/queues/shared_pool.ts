@@ -12,8 +12,8 @@
  * 2. The shard hands out a job, which the session puts into its list `waiting`.
  * 3. The response causes a `dispatch`, the base class's name for a call of `startJobs`. The job
  *    starts, and takes a credit until its run ends.
- * 4. At the end of an iteration of the event loop with a dispatch, the pool divides the credits
- *    anew (`#settleSoon`).
+ * 4. After a dispatch, the pool divides the credits anew at the end of that iteration of the event
+ *    loop (`#settleSoon`).
  *
  * Without `prefetch`, the pool divides its credits among the shards (`credits.ts`). It never waits
  * for a shard to give up a credit, because that shard may be down. If a job then arrives without a
@@ -66,7 +66,7 @@ export class SharedPool extends HandlerPool {
   readonly #suspects = new SuspectGate(this.dispatch);
   /** The jobs whose contexts have open calls, with the ticks since their last answer. */
   readonly #calling = new Map<HeldJob, number>();
-  /** Numbers the starts of jobs. A session's `turn` is the number of its last start. */
+  /** Numbers the starts of jobs. Each start sets the `turn` of its session to its number. */
   #starts = 0;
   /** True if the job that started last had been refused before. */
   #hasRetried = false;
@@ -136,7 +136,7 @@ export class SharedPool extends HandlerPool {
    *    new jobs alternate (`#nextLine`).
    * 3. Among the sessions with that kind of job, `#firstLine` chooses.
    * 4. If handlers have blocked the event loop too long, `claimTurn` postpones the dispatch.
-   * 5. A new job goes back to the store if its tenant could stall too many jobs.
+   * 5. With `prefetch`, a new job goes back to the store if its tenant could stall too many jobs.
    * 6. The dispatch ends if the job must wait because of a _suspect_, a message that may crash the
    *    program and therefore runs alone (`suspect_gate.ts`).
    */

@@ -15,8 +15,8 @@
  * 4. The gate opens when the listener no longer holds the suspect, or after `reservedMsOf`, which
  *    is half a second at first, and grows with each crash that counts against the suspect.
  *
- * The gate is also open while the store refuses the suspect's calls, or doesn't answer them. Once
- * an ordinary message has started, the gate forgets the suspect.
+ * The gate is also open while the suspect is _stalled_: a call of its handler has had no answer for
+ * a second. Once an ordinary message has started, the gate forgets the suspect.
  *
  * @module
  */

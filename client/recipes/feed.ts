@@ -13,13 +13,15 @@
  *        └─ the watch failed ┘  └────────────────────────────────────────┘
  * ```
  *
- * `Feeds` has one `Feed` for each shard. Each feed goes through this loop by itself, and passes its
- * changes to the `Copy`, which is the cache or the mirror. A feed is in one of two states:
+ * `Feeds` has one `Feed` for each shard that can have keys with the prefix. Each feed goes through
+ * this loop by itself, and passes its changes to the `Copy`, which is the cache or the mirror. A
+ * feed is in one of two states:
  *
  * - _Fresh:_ until `freshUntilMs`, which is `staleMsMax` after the request of the last confirmation
  *   that has succeeded. The copy is fresh while all its feeds are.
  * - _Stale:_ before the first confirmation, and after that time. A feed also becomes stale at once
- *   if its watch fails, or if `catchUp` gives up. The next confirmation makes it fresh again.
+ *   if its watch fails, or if `catchUp` gives up. Only a confirmation that is requested after that
+ *   moment makes the feed fresh again.
  *
  * A program must read its own writes, so the client tells `Feeds` of them (`track`). After a write,
  * the copy can call `catchUp`, which ends the pause and waits for a confirmation that is requested

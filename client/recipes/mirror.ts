@@ -1,6 +1,6 @@
 /**
- * A complete local copy of the keys with a prefix. One feed for each shard (`feed.ts`) keeps the
- * copy up to date, through the callbacks in the mirror's constructor:
+ * A complete local copy of the keys with a prefix. Each shard that can have such keys gets a feed
+ * (`feed.ts`), which keeps the copy up to date, through the callbacks in the mirror's constructor:
  *
  * 1. The feed opens a watch, and calls `load`, which replaces all keys of that feed at once.
  * 2. The feed calls `apply` with the changes of whole revisions.

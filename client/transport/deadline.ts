@@ -24,8 +24,8 @@
  * leading call makes the waiting calls move up, too.
  *
  * A call that repeats its commit after a conflict reports that with `noteConflict`. The call then
- * gives up a little early (`LAST_PART`), and many conflicts end its patience
- * (`PATIENT_CONFLICTS_MAX`).
+ * gives up a little early (`LAST_PART`). After `PATIENT_CONFLICTS_MAX` conflicts, its timeout no
+ * longer starts again, and its progress no longer makes other calls move up.
  *
  * @module
  */

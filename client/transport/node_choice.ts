@@ -415,9 +415,9 @@ export class NodeChoice {
    *    another leader.
    * 3. The node becomes the current node, even if it knows no leader.
    *
-   * A caller's timeout doesn't end the search. It fails only if the client is closed, if `#probe`
-   * or `#logIn` throws, after `OUTNUMBERED_ROUNDS_MAX` rounds if most addresses belong to another
-   * cluster, or after `SHARED_WORK_MS_MAX` in a Worker.
+   * A caller's timeout doesn't end the search. The search fails only if the client is closed, if
+   * `#probe` or `#logIn` throws, after `OUTNUMBERED_ROUNDS_MAX` rounds if most addresses belong to
+   * another cluster, or after `SHARED_WORK_MS_MAX` in a Worker.
    */
   async #find(): Promise<Endpoint> {
     const endMs = performance.now() + SHARED_WORK_MS_MAX;

@@ -3,8 +3,9 @@
  * does the sending in between.
  *
  * `begin` gives an operation its place among the calls on its keys (`call_order.ts`), and a write
- * its sequence number. The operation then joins the send queue, whose new operations wait in the
- * line. It is _settled_ exactly once, and the calls that have waited for it then go on:
+ * its sequence number. The operation then joins the send queue, whose new operations wait in a line
+ * (`line.ts`). Each operation is _settled_ exactly once, and the calls that have waited for it then
+ * go on:
  *
  * | Settled by          | When                                   | The caller gets                |
  * | ------------------- | -------------------------------------- | ------------------------------ |
