@@ -39,6 +39,7 @@ export class ReplicaCounts {
   #contents: Contents = { keys: 0, messages: 0 };
   /** The applied index at which `#contents` was counted. */
   #index = -1;
+  #quotaBytes = 0;
   /** The first time in the history, and the applied index at which it was searched. */
   #oldest = { timeMs: 0, index: -1 };
 
@@ -58,9 +59,15 @@ export class ReplicaCounts {
     return this.#contents;
   }
 
+  /** The size of the data, including the history; the last known size if the file can't be read. */
+  get quotaBytes(): number {
+    return this.#quotaBytes = this.#read(this.#options.quotaBytes) ??
+      this.#quotaBytes;
+  }
+
   /** How far back the history of old versions reaches, and how much space it takes. */
   get history(): GroupHistory {
-    const { rows, store, quotaBytes, jobBytes, oldestHold } = this.#options;
+    const { rows, store, jobBytes, oldestHold } = this.#options;
     const { state, usage: { historyBytes } } = store();
     if (state.appliedIndex !== this.#oldest.index) {
       const start = this.#read(() =>
@@ -73,7 +80,7 @@ export class ReplicaCounts {
     }
     // `historyBytes` is an estimate that can exceed the size of all data, because the file stores
     // similar keys in less space than the estimate assumes.
-    const bytes = Math.min(historyBytes, this.#read(quotaBytes) ?? 0);
+    const bytes = Math.min(historyBytes, this.quotaBytes);
     return {
       oldestMs: Math.max(0, this.#oldest.timeMs),
       bytes: Math.max(0, bytes),

@@ -440,7 +440,7 @@ export class Replicas {
         reads: this.#observer?.readsOf(group) ?? 0,
         writtenBytes: disk.appendedBytes,
         readBytes: disk.rows.readBytes,
-        bytes: () => replica.quotaBytes,
+        bytes: () => replica.counts.quotaBytes,
         hotShardKey: () => this.#observer?.hotShardKeyOf?.(replica),
         largestShardKey: () => replica.counts.largestShardKey(),
         history: () => replica.counts.history,

@@ -1,16 +1,19 @@
 /** A node with a failing disk, or with overloaded databases. */
 
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
 import { BUILT_IN_ZONES } from "../../base/time/built_in_zones.ts";
 import { SYSTEM_CLOCK } from "../../base/time/clock.ts";
 import { allSteps, Scheduler } from "../../base/resources/scheduler.ts";
 import { parseConfig } from "../../base/config.ts";
 import { Logger } from "../../base/monitoring/log.ts";
 import type { NodeHost } from "../../cluster/host.ts";
+import type { HostedReplica } from "../../cluster/replicas/hosted_replica.ts";
 import { StaleAddresses } from "../../cluster/membership/stale_addresses.ts";
 import { breakDisks } from "../harness/broken_disk.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { TRUSTED } from "../../store/users/caller.ts";
+import { wrap } from "../costs/counters.ts";
 import { eventually } from "../harness/cluster.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { CLUSTER_NEEDS, needs, NODE_NEEDS, tempDir } from "../harness/needs.ts";
@@ -197,5 +200,66 @@ needs(
       await member.disconnect();
       member.abandon();
     }
+  },
+);
+
+/** Throws as a read does that meets a damaged page of a replica's file. */
+function readDamage({ disk }: HostedReplica): never {
+  return disk.rows.file.run(() => {
+    throw new DkvError("DATA_CORRUPT", "A page is damaged");
+  });
+}
+
+needs(
+  NODE_NEEDS,
+  "member: damage that a load report finds stops only its replica",
+  async () => {
+    await using dir = await tempDir();
+    const { member } = await openHost(dir.path);
+    member.start();
+    try {
+      const { replicas } = member;
+      createDatabase(member, "a");
+      const replica = await eventually("it is open", () => replicas.all[1]);
+      const work = replicas.work({ withDormant: true }).get(replica)!;
+      const bytes = work.bytes();
+      Object.defineProperty(replica, "quotaBytes", {
+        get: () => readDamage(replica),
+      });
+      assertEquals(work.bytes(), bytes);
+      await eventually("it stops", () => replicas.isDamaged(replica.group.id));
+      assertEquals(replicas.main.isHalted, false);
+    } finally {
+      await member.disconnect();
+      member.abandon();
+    }
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
+  "member: damage that breaks off a tick ends the node, which can start again",
+  async () => {
+    await using dir = await tempDir();
+    const { connect, startNode } = await import("../../mod.ts");
+    const { Replicas } = await import("../../cluster/replicas/replicas.ts");
+    const [address = ""] = freeAddresses(1);
+    const nodes = [{ id: "n", address }];
+    const options = { id: "n", nodes, directory: dir.path, log() {} };
+    await using node = await startNode(options);
+    await using kv = await connect(address, { timeoutMs: 60_000 });
+    await kv.databases.create("a", { replicas: 1 });
+    let failure: unknown;
+    node.ended.then((error) => failure = error);
+    {
+      using _ = wrap(Replicas.prototype, "tick", (tick, _, { all }) => {
+        tick();
+        if (all[1]) readDamage(all[1]);
+      });
+      await eventually("the node ends", () => failure);
+    }
+    assertStringIncludes(String(failure), "A page is damaged");
+    await using _restarted = await startNode(options);
+    assertEquals(await kv.get("missing"), null);
   },
 );
