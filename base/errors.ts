@@ -168,6 +168,7 @@ export class DkvError extends Error {
    * the indexes that a collection declares, and the empty lease of a lock or a listener.
    */
   get noEffect(): boolean {
+    // The errors of calls that have left something behind override this getter (`outcome.ts`).
     return ERROR_TABLE[this.code].class !== "unknown";
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Computes the messages of a group at one moment, for a restore (`chain.ts`). The sources are the
+ * Computes the messages of queues at one moment, for a restore (`chain.ts`). The sources are the
  * _scan_, in which a full section has copied the messages one after the other (`section.ts`), and
  * the changes of messages since that scan began. A message has up to three parts: head, body and
  * note (`store/queues/message_index.ts`). Each change carries whole parts, so it doesn't matter

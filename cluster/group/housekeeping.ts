@@ -5,7 +5,9 @@
  * 1. `dropLog` drops applied entries from the Raft log. `log_retention.ts` says how many stay for
  *    followers that are behind. A member that gets a snapshot needs all entries after that
  *    snapshot, so the leader calls `keepLog`, and has the other replicas call it, too, with
- *    `askToKeepLog`. An unfinished split also keeps entries.
+ *    `askToKeepLog`. A split keeps entries, too: those that its copy of this replica, the
+ *    _standby_, still lacks, and those after the split's entry, until a majority has the new shard.
+ *    All such entries are dropped nevertheless if the log grows too large.
  * 2. `removeRows` deletes the rows of versions that the leader has compacted. Such a _removal_
  *    (`compaction.ts`) usually waits until it is worth its cost, and may take many ticks.
  * 3. `merge` lets the key index, an LSM tree, merge its layers. The versions whose rows are removed
@@ -114,7 +116,7 @@ export class Housekeeping {
     return isQuotaTight() ? "quota" : null;
   }
 
-  /** Keeps the entries that follow the snapshot of a member, for a while. */
+  /** Keeps the log entries that follow the snapshot of a member, for a while. */
   keepLog({ member, index }: KeepLog): void {
     const { core, clock } = this.#options;
     if (!membersOf(core.configuration).includes(member)) return;
@@ -132,9 +134,10 @@ export class Housekeeping {
   }
 
   /**
-   * True if entries after an unfinished split have had to leave the log. The leader must then send
-   * no snapshot. A follower that has stored the split entry would skip it with the snapshot, and so
-   * make no copy for the new shard, which might then exist on the leader's node alone.
+   * True if the log has grown so large that entries after an unfinished split were dropped. Until
+   * the split is finished, the leader must then send no snapshot. A follower that has stored the
+   * split entry would skip it with the snapshot, and so make no copy for the new shard, which might
+   * then exist on the leader's node alone.
    */
   get hasDroppedSplit(): boolean {
     return this.#options.disk.firstIndex > this.#unfinishedSplitIndex + 1;
@@ -143,6 +146,7 @@ export class Housekeeping {
   /** The index of the last split, until a majority has the new shard; otherwise Infinity. */
   get #unfinishedSplitIndex(): Index {
     const { store, outputs } = this.#options;
+    // `handover` has the log index of the shard's last split, and the group of the new shard.
     const handover = store().ownership.shard?.handover;
     if (!handover || outputs.isSplitFinished(handover.group)) return Infinity;
     return handover.index;
@@ -156,8 +160,7 @@ export class Housekeeping {
     const unneeded = this.#logRetention.target(disk, {
       progress: core.progress(),
       entriesMax: settings.catchUpEntries,
-      // A split makes the new shard from a copy of this replica, the standby, which still needs the
-      // entries after `standbyIndex`.
+      // Each index is Infinity if no split needs it.
       keptAfter: Math.min(outputs.standbyIndex(), this.#unfinishedSplitIndex),
       isTight: outputs.diskRoom().is("tight"),
       tick: clock.ticks,
@@ -206,15 +209,22 @@ export class Housekeeping {
     });
   }
 
-  /** Begins the merges of the key index that are due, and continues them in the background. */
+  /**
+   * Continues the merges of the key index in the background. Writes cause most merges. This method
+   * asks for further merges, for three reasons:
+   *
+   * - `purge`: a removed version has stayed in the key index for `purgeDelayMs`. However few such
+   *   versions there are, all layers are merged, so that no deleted key stays on the disk for ever.
+   * - `reclaim`: the disk is full. All layers are merged even if that frees only a little space.
+   * - `consolidate`: the replica has spare time. Fewer layers make reads faster.
+   */
   merge(): void {
     const { clock, disk, jobs, outputs, store } = this.#options;
     const { merges } = store();
-    // Makes the next merges drop all removed versions, once the first has waited for the delay.
     merges.purge({ nowMs: clock.wallMs, ms: LIMITS.purgeDelayMs });
-    // `consolidate` begins merges that only make reads faster, so it waits for spare time.
     if (outputs.diskRoom().is("full")) this.#reclaim();
     else if (this.#endsQuietPeriod()) merges.consolidate();
+    // `mergeAhead` makes one step of a merge, and returns false if there is no merge.
     if (merges.isMerging || merges.mergeAhead()) {
       jobs.run("merge", () => mergeInBackground(store().merges, disk));
     }
