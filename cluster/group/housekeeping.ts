@@ -5,9 +5,9 @@
  * 1. `dropLog` drops applied entries from the Raft log. `log_retention.ts` says how many stay for
  *    followers that are behind. A member that gets a snapshot needs all entries after that
  *    snapshot, so the leader calls `keepLog`, and has the other replicas call it, too, with
- *    `askToKeepLog`. A split keeps entries, too: those that its copy of this replica, the
- *    _standby_, still lacks, and those after the split's entry, until a majority has the new shard.
- *    All such entries are dropped nevertheless if the log grows too large.
+ *    `askToKeepLog`. A split keeps the entries that its copy of this replica, the _standby_, still
+ *    lacks. It also keeps the entries after its own entry, until a majority has the new shard. All
+ *    such entries are dropped nevertheless if the log grows too large.
  * 2. `removeRows` deletes the rows of versions that the leader has compacted. Such a _removal_
  *    (`compaction.ts`) usually waits until it is worth its cost, and may take many ticks.
  * 3. `merge` lets the key index, an LSM tree, merge its layers. The versions whose rows are removed
