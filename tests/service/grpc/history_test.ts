@@ -1,7 +1,11 @@
 import { assertEquals, assertLess } from "@std/assert";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
-import type { Range } from "../../../proto/generated/kvstore.ts";
+import type {
+  Range,
+  RevertResponse,
+} from "../../../proto/generated/kvstore.ts";
 import { HISTORY, timesIn } from "../../../service/grpc/history.ts";
+import type { HandlerOptions } from "../../../service/server/callers.ts";
 import type { Context } from "../../../service/server/contexts.ts";
 import { EMPTY_STATE } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
@@ -40,9 +44,10 @@ async function toRevert(
   writes: Record<"before" | "changes" | "later", Request[]>,
 ) {
   const { group, service } = startSingle();
+  const options = { caller: TRUSTED, timeoutMs: null };
   const writeAll = async (requests: Request[]) => {
     for (const request of requests) {
-      await service.write(request, { caller: TRUSTED });
+      await service.write(request, options);
     }
     return group.store.revision;
   };
@@ -54,8 +59,8 @@ async function toRevert(
     const { reverted, deleted, conflicts, next } = await HISTORY.Revert(
       { range, fromRevision, toRevision, keys: [] },
       { service } as Context,
-      { caller: TRUSTED, writeId },
-    );
+      { ...options, writeId } as HandlerOptions,
+    ) as RevertResponse;
     return { reverted, deleted, conflicts, next };
   };
 }
