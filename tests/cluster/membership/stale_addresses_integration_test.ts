@@ -68,7 +68,28 @@ class Site implements AsyncDisposable {
       await new Admin(kv).addMember(id, stored[id]);
       await this.start(id, addresses);
     }
-    await allVote(addresses);
+    await this.allVote(addresses);
+  }
+
+  /**
+   * Waits until each node is connected to three voters, and no change of the voters is under way.
+   * A status lists a new voter as soon as its change begins. Until the change has ended, the
+   * cluster also needs a majority of the former two voters, so it can't lose either of them.
+   */
+  async allVote(addresses: Addresses): Promise<void> {
+    for (const id of IDS) {
+      await eventually(`three voters at ${id}`, async () => {
+        const voters = (await membersAt(addresses[id]))
+          .filter(({ connected, suffrage }) =>
+            connected && suffrage === "voter"
+          );
+        const applied = this.log(id).match(/configuration in effect.*/g)?.at(
+          -1,
+        );
+        return voters.length === IDS.length &&
+          !/outgoing=|learners=/.test(applied ?? "");
+      });
+    }
   }
 
   log(id: Id): string {
@@ -102,17 +123,6 @@ function siteTest(name: string, fn: (site: Site) => Promise<void>): void {
 async function membersAt(address: string) {
   await using kv = await connect(address, OPTIONS);
   return (await kv.status()).members;
-}
-
-/** Waits until each node is connected to three voters. */
-async function allVote(addresses: Addresses): Promise<void> {
-  for (const address of Object.values(addresses)) {
-    await eventually(`three voters at ${address}`, async () => {
-      const voters = (await membersAt(address))
-        .filter(({ connected, suffrage }) => connected && suffrage === "voter");
-      return voters.length === IDS.length;
-    });
-  }
 }
 
 /** Checks the addresses that a node gives to clients of dkv and of etcd. */
@@ -164,7 +174,7 @@ siteTest(
     cpSync(site.directory, copy.directory, { recursive: true });
     using watch = watchAddresses(original);
     const assertApart = async () => {
-      await allVote(own);
+      await site.allVote(own);
       for (const id of IDS) {
         await assertReports(own[id], own);
         // Two of the nodes pass this call on to the third.
@@ -204,11 +214,11 @@ siteTest(
     Deno.removeSync(`${site.directory}/node3`, { recursive: true });
     using watch = watchAddresses(original);
     await site.startAll(own);
-    await allVote(own);
+    await site.allVote(own);
     assert(IDS.some((id) => site.log(id).includes("sending a snapshot")));
     await assertReports(own.node3, own);
     await site.start("node3", own);
-    await allVote(own);
+    await site.allVote(own);
     await assertReports(own.node3, own);
     assertEquals(watch.dialed, []);
   },
@@ -241,7 +251,7 @@ siteTest(
     await site.grow(before);
     await site.stopAll();
     await site.startAll(after);
-    await allVote(after);
+    await site.allVote(after);
     await site.stop("node1");
     await write(after.node2);
   },
@@ -253,7 +263,7 @@ siteTest("the nodes move by their files, one at a time", async (site) => {
   for (const id of IDS) {
     addresses[id] = after[id];
     await site.start(id, addresses);
-    await allVote(addresses);
+    await site.allVote(addresses);
     await write(addresses[id]);
   }
 });
@@ -268,7 +278,7 @@ siteTest(
     await using kv = await connect(before.node2, OPTIONS);
     await new Admin(kv).replaceMember("node1", after.node1);
     await site.start("node1", { node1: after.node1 });
-    await allVote(after);
+    await site.allVote(after);
     for (const id of IDS) await assertReports(after[id], after);
     await site.stop("node2");
     await write(after.node1);
@@ -289,7 +299,7 @@ siteTest(
       site.start("node2", { ...addresses, listen }),
       site.start("node3", addresses),
     ]);
-    await allVote(stored);
+    await site.allVote(stored);
     for (const id of IDS) await assertReports(stored[id], stored);
   },
 );
