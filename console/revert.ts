@@ -108,8 +108,8 @@ export function revertAction(span: Span): Action {
 }
 
 /**
- * Runs the revert, and returns what the dialog shows at the end. The _way back_ is a link to the
- * history from just before the revert, where the user can undo the revert.
+ * Runs the revert, and returns the dialog's final content. The _way back_ is a link to the history
+ * from just before the revert, where the user can undo the revert.
  */
 async function revert(
   span: Span,

@@ -341,7 +341,8 @@ function conditionOf(
     view.lastIndex - index > LAG_MAX;
   const percent = Math.floor(100 * index / view.lastIndex);
   // `shortfall` says why the member's replica of `default` doesn't help the cluster to survive a
-  // failure, such as `catching up`. `not voting` is no problem for a learner.
+  // failure, such as `catching up`. A learner never votes, so the summary ignores `not voting` for
+  // a learner.
   const reported = isVoter || shortfall !== "not voting" ? shortfall : "";
   if (isBehind) return { ...condition, problem: `catching up, ${percent} %` };
   if (own === undefined || isWritable(own)) {

@@ -12,8 +12,8 @@
  * also announces the checksum, so that an import notices an export that was cut short.
  *
  * Bytes that aren't UTF-8 are encoded as base64, in a field with another name, so that an import
- * restores exactly what was exported. The checksum covers all earlier lines, without their
- * newlines.
+ * restores the same bytes. The checksum covers all lines before the last line, without the newline
+ * characters.
  *
  * @module
  */

@@ -6,7 +6,8 @@
  * that revision. To _pin_ here only means to let the store choose the revision of a snapshot, which
  * it returns as `storeRevision`. `view_reader.ts` takes each run through these steps:
  *
- * 1. At its first read, the run calls `enter`, and gets what the views with its shard key share.
+ * 1. At its first read, the run calls `enter`, and gets the state that all views with the same
+ *    shard key share.
  * 2. If the view's last run has succeeded with the same shard key, and the view has missed no
  *    change since then, the run calls `join`. The run gets the newest snapshot, if that snapshot
  *    has the changes that the run must see. Otherwise, `join` waits while another run pins, and

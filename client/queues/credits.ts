@@ -57,8 +57,9 @@ export function divideCredits(shares: readonly Share[], total: number): void {
   takeSpare(busy, -free());
   if (busy.length === 0) return deal(idle, free());
   deal(busy, free());
-  // If idle shards still have unused credits, there is no shortage. Otherwise, the shards with
-  // large claims must give up credits, or they would keep their lead for as long as they have jobs.
+  // If idle shards still have unused credits, the credits aren't scarce. Otherwise, the shards
+  // with large claims must give up credits, or they would keep their lead for as long as they have
+  // jobs.
   if (sum(idle, spareOf) > 0) return;
   level(shares, Math.min(...busy.map(claimOf)));
   deal(busy, free());

@@ -56,7 +56,7 @@ export async function queueStatuses(
   options: ListQueuesOptions,
 ): Promise<QueueStatus[]> {
   // Leaves out declarations, and the queues that a client with this prefix can't name: the path
-  // `queue:mail/` begins with the prefix `queue:m`, but the rest of it is no path.
+  // `queue:mail/` begins with the prefix `queue:m`, but the rest of that path isn't a valid path.
   return (await statusesOf(requests, options)).filter(({ queue }) =>
     queuePartsOf(toLatin1(requests.prefix.strip(queue))) !== null &&
     !isDeclaration(toLatin1(queue))

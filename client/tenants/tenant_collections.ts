@@ -135,7 +135,8 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
     // Tell the store the number of upgrades, so that the indexes keep doubts for the records of
     // older versions. A user of one tenant has no permission to do that.
     await this.#indexes.announce(this.#format.upgrades?.length ?? 0, options);
-    // The store also names reserved prefixes, such as `auth/`, which are no tenants for the client.
+    // The store also names reserved prefixes, such as `auth/`, which the client doesn't treat as
+    // tenants.
     return failed.filter((tenant) => this.#names.isOfTenant(`${tenant}/`));
   }
 }

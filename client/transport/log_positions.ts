@@ -134,9 +134,9 @@ export class LogPositions {
     if (!position.isFresh && status.proxies && status.leader !== "") {
       await query(status.leader).then((other) => this.learn(other), () => {});
     }
-    // If no node could tell the index, the write goes ahead with the old index, which `learn(0)`
-    // makes fresh without changing it. The node's response then tells the caller what is wrong, for
-    // example that the database was replaced.
+    // If no node could tell the index, the write uses the old index: `learn(0)` keeps that index,
+    // and marks it as fresh. The node's response then reports the actual error, for example that
+    // the database was replaced.
     position.learn(0);
   }
 }

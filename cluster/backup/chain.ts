@@ -4,9 +4,9 @@
  * restore that state.
  *
  * A _point_ has the counters and clocks of a group after one log entry
- * (`../disk/timeline_block.ts`). Each section ends at a point. A section of changes has what
- * happened after the entry `sinceIndex`, and may overlap the section before it. There is a _gap_
- * if `sinceIndex` is beyond the end of the chain so far.
+ * (`../disk/timeline_block.ts`). Each section ends at a point. A section of changes holds the
+ * changes after the entry `sinceIndex`, and may overlap the section before it. There is a _gap_ if
+ * `sinceIndex` is beyond the end of the chain so far.
  *
  * A restore of one group takes three steps:
  *

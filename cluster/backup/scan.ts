@@ -42,7 +42,7 @@ export interface StoredSection extends Section {
   readonly extents: Partial<Record<DataType, number[]>>;
 }
 
-/** A frame "mark" is no part of a backup: it separates backups in a file (`changes_file.ts`). */
+/** A frame "mark" belongs to no backup: it separates the backups in a file (`changes_file.ts`). */
 export type DataType = Exclude<FrameType, keyof Descriptions | "mark">;
 
 /**

@@ -155,7 +155,7 @@ export class FieldTotal {
       const places = decimal ? placesOf(decimal) : 0;
       this.#decimalPlaces = Math.max(this.#decimalPlaces, places, 0);
     }
-    // `number` is NaN if no number can stand for the value, as for a bigint with many digits.
+    // `number` is NaN if no number can represent the value, as for a bigint with many digits.
     if (Number.isNaN(number)) this.#sum.addText(text ?? String(value));
     else this.#sum.add(number);
   }

@@ -11,8 +11,8 @@
  *    and `groups` holds its `values` until the next `read`. A path through an array has several.
  * 2. If `read` has returned null, `group_totals.ts` adds these values to the totals, unless a sum
  *    would get both dates and numbers.
- * 3. Otherwise, the result is a `RecordRefusal`. In the store, a refusal is no error: the store
- *    sends the record to the client.
+ * 3. Otherwise, the result is a `RecordRefusal`. In the store, a refusal doesn't fail the call: the
+ *    store sends the record to the client.
  * 4. The client applies its upgrades and its schema to that record, and tries again with its own
  *    plan. A refusal becomes an error only in that last attempt.
  *

@@ -6,8 +6,8 @@
  *
  * Both streams run the same loop on a `QueueChanges`: `next` waits until the queue may have
  * changed, `read` waits until the client has taken enough of its earlier responses and then reads
- * the replica's present state, and the stream sends what is new. So several changes can result in
- * one response.
+ * the replica's present state, and the stream sends the changes since its last response. So one
+ * response can cover several changes.
  *
  * @module
  */

@@ -105,8 +105,9 @@ export interface Layer {
   iterate(options: IteratorOptions): Iterator<Item, undefined> & Iterable<Item>;
   /**
    * Calls `test` with the keys of a binary search, which include the layer's last key that passes.
-   * It returns nothing: `test` itself keeps what it learns. That is how `keyAt` in `tree_reader.ts`
-   * finds the n-th key of a span, by narrowing the span with the keys of one layer after the other.
+   * The method returns nothing, so `test` must record its own results. That is how `keyAt` in
+   * `tree_reader.ts` finds the n-th key of a span, by narrowing the span with the keys of one layer
+   * after the other.
    */
   bisect(test: KeyTest): void;
 }

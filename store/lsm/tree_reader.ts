@@ -66,8 +66,8 @@ const READ_AHEAD_BYTES = { first: 1, max: 16 * KIB, factor: 16 } as const;
 
 /**
  * About how long it takes to find a span in one cached layer, and to skip one slot of a tombstone,
- * whose key is copied out of its page. A _slot_ stands for up to 512 bytes of a key
- * (`../budgets/key_slots.ts`). The layers differ between replicas, and units of work
+ * which includes copying the tombstone's key out of its page. A key takes about one _slot_ for each
+ * 512 bytes (`../budgets/key_slots.ts`). The layers differ between replicas, and units of work
  * (`base/resources/work.ts`) must not. So this work counts as time of the step instead.
  */
 const ESTIMATED_MS = { search: 0.005, skipSlot: 0.0005 } as const;

@@ -4,8 +4,8 @@
  *
  * An erase goes through the kinds of state in three phases: jobs, data and indexes
  * (`store/state_kind.ts`). It has no cursor: each step begins again with the first kind. So the
- * last step also finds what was added meanwhile, such as the settings of a queue, and leaves the
- * tenant empty.
+ * last step also deletes any state that clients have added during the erase, such as the settings
+ * of a queue. Afterwards, the tenant is empty.
  *
  * The first step also closes the tenant's name, so that the tenant takes no new keys or jobs
  * (`store/deletes/closed_tenants.ts`). `reopenTenant` opens the name again.

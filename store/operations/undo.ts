@@ -62,7 +62,7 @@ export function defineUndo(
       const { budget, closedTenants, mvcc: { revision } } = context.store;
       const writes = yield* budget.guard(plan(undo, context.store));
       if (writes === null) {
-        // This is no error: `succeeded: false` tells the node that no key has changed.
+        // This isn't an error: `succeeded: false` tells the node that no key has changed.
         return { type: "transact", revision, succeeded: false, results: [] };
       }
       if (!Array.isArray(writes)) return writes;

@@ -102,8 +102,8 @@ export class TenantBacklog implements Backlog {
    *
    * 1. The listener holds its limit of the tenant's messages: the search _passes_ the tenant, which
    *    keeps its place for other listeners.
-   * 2. The tenant has a next message within its allowance, and that message is no suspect that must
-   *    wait: the search returns the message.
+   * 2. The tenant has a next message within its allowance, and that message needn't wait as a
+   *    suspect: the search returns the message.
    * 3. Otherwise, the tenant leaves the line for the rest of this hand-out. That counts as a _drop_
    *    if the tenant had no ready message or no allowance from the start.
    *

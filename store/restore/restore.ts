@@ -13,7 +13,7 @@
  * The group `default` has two tasks: it hides and shows the other databases, and it loads its own
  * keys if the backup has the database `default`. If it gets no keys, its `begin` has no `revision`,
  * and its `commit` has no `blocks`. Two further steps go to `default`: `addUsers` brings the users
- * that don't fit into `commit`, and `cancel` deletes what unfinished restores have loaded.
+ * that don't fit into `commit`, and `cancel` deletes the data of unfinished restores.
  *
  * ```text
  *   default        begin ─────────── load … load ─────────── commit

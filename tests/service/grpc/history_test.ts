@@ -65,7 +65,8 @@ async function toRevert(
   };
 }
 
-// The ranges stand in for what makes pages differ: a TTL that has ended, and later writes.
+// In production, a retry finds another page after a TTL has ended, or after later writes. These
+// tests get another page by passing another range.
 Deno.test("history: the retry of a revert reports a conflict although its page has lost a key", async () => {
   const revert = await toRevert({
     before: [put("a", "old"), put("c", "old")],
