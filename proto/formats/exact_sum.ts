@@ -15,6 +15,8 @@ const SHORT_PLACES = 6, SHORT_SCALE = 1e6;
  * that convert back to a number are exactly the digits of that number.
  */
 const SHORT_DIGITS_LIMIT = 1e15;
+/** A quotient gets this many further places, which is far more than a number can show. */
+const QUOTIENT_PLACES = 60;
 
 /** The sum is `#whole`, plus `#short` millionths, plus `#digits` divided by 10 to the `#places`. */
 export class ExactSum {
@@ -62,6 +64,15 @@ export class ExactSum {
     const fraction = digits.slice(point, end).padEnd(placesMin, "0");
     const whole = (isNegative ? "-" : "") + digits.slice(0, point);
     return fraction === "" ? whole : `${whole}.${fraction}`;
+  }
+
+  /** The number that is nearest to the sum divided by a positive integer. */
+  dividedBy(count: number): number {
+    if (this.#special !== 0) return this.#special;
+    this.#carry();
+    const digits = this.#digits * 10n ** BigInt(QUOTIENT_PLACES) /
+      BigInt(count);
+    return Number(`${digits}e-${this.#places + QUOTIENT_PLACES}`);
   }
 
   /** Moves `#whole` and `#short` into the bigint `#digits`. */

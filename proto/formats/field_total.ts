@@ -1,5 +1,5 @@
 /**
- * The sum, the minimum and the maximum of one field in one group of records, as in SQL's `GROUP BY`
+ * The sum, mean, minimum and maximum of one field in one group of records, as in SQL's `GROUP BY`
  * (`group_totals.ts`). None of them depends on the order of the records, or on how these are
  * divided among the calls of a scan and the shards.
  *
@@ -25,6 +25,7 @@ export interface FieldTotalMessage {
   readonly max?: string | undefined;
   readonly hasBigint: boolean;
   readonly decimalPlaces?: number | undefined;
+  readonly numbers?: number | undefined;
 }
 
 /** A compact number has at most this many digits on each side of its point. */
@@ -64,6 +65,8 @@ interface Extreme {
 export class FieldTotal {
   #hasDates = false;
   readonly #sum = new ExactSum();
+  /** How many numbers the sum has. */
+  #numbers = 0;
   #hasFraction = false;
   #hasBigint = false;
   /** The most places that a decimal has after its point; -1 without any decimal. */
@@ -79,10 +82,12 @@ export class FieldTotal {
   add(value: SortableValue): void {
     const { number } = value;
     if (value.type === DATE_TYPE) this.#hasDates = true;
-    else if (typeof value.json === "number") {
+    else {
+      this.#numbers++;
+      if (typeof value.json !== "number") return this.#addWrapped(value);
       this.#hasFraction ||= !Number.isInteger(number);
       this.#sum.add(number);
-    } else return this.#addWrapped(value);
+    }
     if (number < this.#low) this.#low = number;
     if (number > this.#high) this.#high = number;
   }
@@ -90,6 +95,7 @@ export class FieldTotal {
   /** Adds the total of other records, such as the records of another call or shard. */
   join(message: FieldTotalMessage): void {
     const { integerSum, otherSum, min, max, decimalPlaces = -1 } = message;
+    this.#numbers += message.numbers ?? NaN;
     this.#hasBigint ||= message.hasBigint;
     this.#hasFraction ||= otherSum !== undefined;
     this.#decimalPlaces = Math.max(this.#decimalPlaces, decimalPlaces);
@@ -115,6 +121,7 @@ export class FieldTotal {
       max,
       hasBigint: this.#hasBigint,
       decimalPlaces: places < 0 ? undefined : places,
+      numbers: this.#numbers,
     };
   }
 
@@ -140,6 +147,11 @@ export class FieldTotal {
     const sum = Number(text);
     const isExact = this.#hasFraction || Number.isSafeInteger(sum);
     return { sum, min, max, isExact };
+  }
+
+  /** The number that is nearest to the mean of the numbers; null if there are none. */
+  mean(): number | null {
+    return this.#numbers === 0 ? null : this.#sum.dividedBy(this.#numbers);
   }
 
   /** Adds a bigint, a decimal, or a number in a wrapper. */

@@ -125,8 +125,6 @@ export interface PlanOptions {
   readonly shared: SharedArrays;
   /** The paths of all conditions. */
   readonly tested: readonly PropertyPath[];
-  /** False for a client of 0.5.0, which can't join the totals of dates and decimals. */
-  readonly takesAllTypes: boolean;
 }
 
 export class TotalsPlan {
@@ -136,19 +134,17 @@ export class TotalsPlan {
   readonly copies: ElementCopies | null;
   /** The number of the group field that is an array in the last record; -1 if none is. */
   arrayGroup = -1;
-  readonly #takesAllTypes: boolean;
 
   /** @throws {DkvError} INDEX_INVALID, REQUEST_TOO_LARGE */
   constructor(
     { of, groupBy, each }: PlanMessage,
-    { picked, shared, tested, takesAllTypes }: PlanOptions,
+    { picked, shared, tested }: PlanOptions,
   ) {
     this.sums = of.map((field) => (
       { field, path: picked.pathOf(namesOf(field)) }
     ));
     this.groups = groupBy.map((group) => new GroupField(group, picked));
     this.copies = each === undefined ? null : new ElementCopies(each, picked);
-    this.#takesAllTypes = takesAllTypes;
     const summed = of.map(namesOf);
     const grouped = groupBy.map(({ field }) => namesOf(field));
     // Two paths through one array, such as `lines.sku` and `lines.cents`, could mean the same
@@ -208,7 +204,6 @@ export class TotalsPlan {
       if (reading === "read") continue;
       // Sums are exact, so a number such as 1e9000 would make them slow to compute, and long.
       if (type === NUMBER_TYPE && !isCompact(value)) return LEFT_TO_READ;
-      if (!this.#takesAllTypes && isDateOrDecimal(value)) return LEFT_TO_READ;
     }
     return null;
   }
@@ -228,11 +223,6 @@ export function parseBounds(texts: readonly string[]): SortableValue[] {
       wrong < 0 ? `there are ${bounds.length}` : `one is ${texts[wrong]}`
     }`,
   );
-}
-
-function isDateOrDecimal({ type, json }: SortableValue): boolean {
-  return type === DATE_TYPE ||
-    (typeof json === "object" && "$numberDecimal" in json!);
 }
 
 function isTooLong(value: SortableValue): boolean {
