@@ -9,8 +9,8 @@
  *    └──────────────────┴──── call ended, no response ────────┘
  * ```
  *
- * On Deno 2.9.3, a write of grpc-js completes even if the other side doesn't read. So the receiver
- * acknowledges bytes, and this class limits the bytes in flight.
+ * The receiver acknowledges bytes, and this class limits the bytes in flight, so that a node which
+ * doesn't read fills no buffer of the sender.
  *
  * This node _dials_ by opening a gRPC call and sending its _hello_, with which it introduces
  * itself. The other node's _welcome_ is the hello in return (`handshake.ts`). A _frame_ is one gRPC

@@ -1,9 +1,8 @@
 /** A sum that a number can't hold is refused, so that a program may repeat the call. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { type Client, connect } from "../../client/client.ts";
+import type { Client } from "../../client/client.ts";
 import { CommandLine } from "../cli/command_line.ts";
-import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { clientSteps, rejectsWith } from "./helpers.ts";
 
 const LARGEST = BigInt(Number.MAX_SAFE_INTEGER);
@@ -54,14 +53,3 @@ clientSteps("large sums", {
     assertEquals(await kv.min("sum", 5), 5);
   },
 });
-
-clusterTest(
-  "large sums: until the upgrade is finalized, the error says that the key has changed",
-  { ...ONE_NODE, hasOldVersion: true },
-  async (cluster) => {
-    await using kv = await connect(cluster.addresses, { timeoutMs: 60_000 });
-    await kv.put("sum", `${LARGEST}`);
-    await rejectsWith("OUTCOME_UNKNOWN", kv.increment("sum"));
-    assertEquals(await sumIn(kv), LARGEST + 1n);
-  },
-);

@@ -3,12 +3,7 @@
  * cluster.
  */
 
-import {
-  assert,
-  assertEquals,
-  assertRejects,
-  assertStringIncludes,
-} from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { LISTENING } from "../../base/monitoring/log.ts";
 import { Subprocess } from "../../cli/launch/launcher.ts";
@@ -73,8 +68,6 @@ needs(
     for (const env of [image().env, variablesOf(unit("Environment"))]) {
       assertEquals(env, { ...env, ...NODE_VARIABLES });
     }
-    const [, version] = read(".ci/run").match(/^version=(.*)$/m)!;
-    assertStringIncludes(read("config/deploy/Dockerfile"), `deno:${version} `);
   },
 );
 
@@ -100,8 +93,8 @@ machinesTest(
       const script = `touch /etc/passwd /etc/group
         ${own}
         install -d -o ${unit("User")} -m ${
-        unit("StateDirectoryMode")
-      } ${state}`;
+          unit("StateDirectoryMode")
+        } ${state}`;
       await machines.run(id, { command: ["sh", "-ec", script] });
       const file = Deno.readTextFileSync(root + unit("EnvironmentFile"));
       nodes.push(machines.start(id, {

@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { parseConfig, SETTINGS } from "../../base/config.ts";
+import { DENO_VERSION } from "../../base/version.ts";
 import { resolved } from "../harness/imports.ts";
 import { anchorsOf, blocksOf } from "../harness/markdown.ts";
 import { needs, ROOT } from "../harness/needs.ts";
@@ -99,7 +100,8 @@ needs(["read"], "readme: CI runs its first two commands", () => {
   const commands = first.trimEnd().replace(/ +#.*/g, "").split("\n");
   assertEquals(commands.length, 2);
   for (const one of commands) {
-    assertStringIncludes(read(".ci/run"), ` ${one}\n`);
+    const command = one.replace(`deno@${DENO_VERSION}`, '"deno@$version"');
+    assertStringIncludes(read(".ci/run"), ` ${command}\n`);
   }
 });
 

@@ -30,7 +30,6 @@ async function start() {
       users: () => users,
       passwords,
       audit: () => {},
-      hasLoginIds: () => true,
       catchUp: () => Promise.resolve(),
       wallMs: () => Date.now() + clock.aheadMs,
     });

@@ -45,22 +45,6 @@ clusterTest(
 );
 
 clusterTest(
-  "logout: it waits for the upgrade, and then ends an earlier login",
-  { ...ONE_NODE, kvConnect: {}, hasOldVersion: true },
-  async (cluster) => {
-    const logIn = await enableAuth(cluster);
-    const node = new SingleNode(cluster.httpUrl("node1"), await logIn());
-    await rejectsWith("UPGRADE_REQUIRED", node.logOut());
-    const login = { user: "root", password: PASSWORD };
-    await using kv = await cluster.connectTo("node1", login);
-    await new Admin(kv).finalizeUpgrade();
-    await node.logOut();
-    await rejectsWith("AUTH_TOKEN_INVALID", node.databases.list());
-    await kv.put("other", "login");
-  },
-);
-
-clusterTest(
   "refusals: a refused change of members or databases is certain over fetch",
   { ...ONE_NODE, kvConnect: {} },
   async (cluster) => {

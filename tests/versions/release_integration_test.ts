@@ -69,7 +69,6 @@ const RELEASES: readonly Sample[] = [
     hasDeletes: true,
     hasVersion14: true,
     hasVersion15: true,
-    hasCalls: true,
   },
   {
     folder: "0.6.0",
@@ -130,11 +129,10 @@ async function checkQueues(kv: Keyspace): Promise<void> {
   const mail = kv.queue("mail");
   for (const state of ["ready", "blocked", "delayed", "dead"]) {
     const message = await mail.get(state);
-    assertEquals([message?.state, message?.text(), message?.priority], [
-      state,
-      state,
-      2,
-    ]);
+    assertEquals(
+      [message?.state, message?.text(), message?.priority],
+      [state, state, 2],
+    );
   }
   const schedules = await kv.queue("reports").schedules();
   assertEquals(schedules.map(({ name }) => name), ["rare"]);

@@ -8,7 +8,7 @@ import { requestsOf } from "../../../client/key_reader.ts";
 import { Requests } from "../../../client/keys/requests.ts";
 import { toIndex } from "../../../client/operations/index_query.ts";
 import { INDEXES_NOTE_CHECK } from "../../../proto/generated/kvstore_client.ts";
-import { eventually, ONE_NODE } from "../../harness/cluster.ts";
+import { eventually } from "../../harness/cluster.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import {
   asUserOf,
@@ -83,10 +83,6 @@ async function assertIgnoresMark(kv: Client): Promise<void> {
   });
   assertEquals(await users().get("bob"), { email: "bob1" });
 }
-
-clientSteps("stale indexes before the upgrade is finalized", {
-  "a mark without a proof counts for nothing": assertIgnoresMark,
-}, { ...ONE_NODE, hasOldVersion: true });
 
 // Indexes outlast the keys that a step deletes, so each step has a prefix of its own.
 clientSteps("stale indexes", {
@@ -270,10 +266,10 @@ clientSteps("stale indexes", {
       assertEquals(await checksOf(() => users.by("phone").count()), 0);
       return reads;
     };
-    assertEquals([await readsWith({ jsonSchema }), await readsWith({})], [
-      1,
-      30,
-    ]);
+    assertEquals(
+      [await readsWith({ jsonSchema }), await readsWith({})],
+      [1, 30],
+    );
   },
 
   async "a commit notices a record that has made its query stale"(kv, cluster) {
@@ -300,9 +296,12 @@ clientSteps("stale indexes", {
       await closeBeside('{"plan":"pro"}');
       assertEquals(runs, 1);
       await rejectsWith("INDEX_STALE", closeBeside("{}"));
-      assertEquals([runs, (await kv.get("ann/closed"))?.json()], [3, {
-        plan: "pro",
-      }]);
+      assertEquals(
+        [runs, (await kv.get("ann/closed"))?.json()],
+        [3, {
+          plan: "pro",
+        }],
+      );
       await plans.delete("1");
     }
   },

@@ -12,10 +12,7 @@ import { z } from "zod";
 import { LIMITS } from "../../../base/limits.ts";
 import type { Client, Keyspace } from "../../../client/client.ts";
 import { History } from "../../../client/history.ts";
-import { LowLevel } from "../../../client/low_level.ts";
-import { isUnchanged } from "../../../client/operations/transact.ts";
 import { CommandLine } from "../../cli/command_line.ts";
-import { ONE_NODE } from "../../harness/cluster.ts";
 import { clientSteps, create, rejectsWith } from "../helpers.ts";
 
 const Ticket = z.object({
@@ -286,24 +283,3 @@ clientSteps("searches", {
     await dkv.prints(`index drop text ${on} --words subject,body --fields=-at`);
   },
 });
-
-clientSteps("searches in an upgrade of the cluster", {
-  async "let a missing index compare as false, as replicas of 0.5.0 do"(kv) {
-    // For such a replica, the index has one ordinary field, so one value is valid.
-    const index = { prefix: "ticket/", name: "text", words: ["subject"] };
-    const query = { type: "query", index, equals: ["a"] } as const;
-    await new LowLevel(kv).transact({
-      compares: [isUnchanged({ query, count: 0, revision: 1 })],
-      else: [{ type: "put", key: "branch", value: "else" }],
-    });
-    assertEquals((await kv.get("branch"))?.text(), "else");
-  },
-
-  async "wait for its end"(kv, cluster) {
-    const tickets = ticketsOf(kv, "ticket/");
-    await kv.put("ticket/1", '{"subject":"a","at":1}');
-    await rejectsWith("UPGRADE_REQUIRED", finderOf(tickets)("a"));
-    await new CommandLine(cluster).prints("upgrade finalize");
-    assertEquals(await finderOf(tickets)("a"), ["1"]);
-  },
-}, { ...ONE_NODE, hasOldVersion: true });

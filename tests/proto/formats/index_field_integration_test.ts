@@ -128,11 +128,11 @@ clusterTest(
     await cli.prints(`backup '${before}'`);
     await cli.prints("upgrade finalize");
     await cli.prints(`backup '${after}'`);
-    // dkv 0.5.0 reads backups up to format 6.
-    assertEquals([
-      (await headerOf(before)).format,
-      (await headerOf(after)).format,
-    ], [6, 7]);
+    // dkv 0.6.0 reads backups up to format 7.
+    assertEquals(
+      [(await headerOf(before)).format, (await headerOf(after)).format],
+      [7, 8],
+    );
 
     await using other = await TestCluster.start(OLD_NODE);
     const otherCli = new CommandLine(other);
@@ -175,11 +175,10 @@ clusterTest(
     }
     const orderOf = async (name: "n" | "--n" | "-n") =>
       (await records.by(name).page()).entries.map(({ key }) => key).join("");
-    assertEquals([
-      await orderOf("n"),
-      await orderOf("--n"),
-      await orderOf("-n"),
-    ], ["bac", "cab", "abc"]);
+    assertEquals(
+      [await orderOf("n"), await orderOf("--n"), await orderOf("-n")],
+      ["bac", "cab", "abc"],
+    );
     const listed = await kv.indexes.list({ prefix: "m/", name: "n" });
     assertEquals(listed.map(({ fields }) => fields), [[".-n"]]);
   },

@@ -11,27 +11,13 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
 import { CLUSTER_VERSION_SERVED } from "../../../base/version.ts";
 import type { Client } from "../../../client/client.ts";
-import { History } from "../../../client/history.ts";
 import type { Release, Site } from "./site.ts";
 
 /** Each of these must be refused until the upgrade is final, and checks its result after that. */
-const FEATURES: Record<string, (kv: Client) => Promise<void>> = {
-  async "an index of words"(kv) {
-    const tickets = kv.collection(
-      "ticket/",
-      z.object({ subject: z.string() }),
-      {
-        indexes: { text: { words: ["subject"] } },
-      },
-    );
-    await tickets.put("1", { subject: "The café is closed" });
-    assertEquals(await tickets.by("text").count({ search: "cafe" }), 1);
-  },
-};
+const FEATURES: Record<string, (kv: Client) => Promise<void>> = {};
 
 /**
  * A write that the upgrade changes, with its outcome until the upgrade is final, and after that.
@@ -41,51 +27,7 @@ interface Rule {
   readonly outcomes: Record<Release, string>;
 }
 
-const RULES: Record<string, Rule> = {
-  "a sum beyond 2^53": {
-    async write(kv) {
-      await kv.put("sum", `${Number.MAX_SAFE_INTEGER}`);
-      await kv.atomic().increment("sum").commit();
-    },
-    outcomes: { old: "stored", new: "VALUE_INVALID" },
-  },
-
-  "the revert of an erase": {
-    async write(kv) {
-      const name = crypto.randomUUID(), tenant = kv.tenants.of(name);
-      const { revision: since } = await tenant.put("plan", "free");
-      await kv.tenants.erase(name);
-      try {
-        await new History(tenant).revert({ prefix: "", since });
-      } finally {
-        // This must work through a node of either release.
-        await kv.tenants.reopen(name);
-        await tenant.put("plan", "free");
-      }
-    },
-    outcomes: { old: "stored", new: "TENANT_ERASED" },
-  },
-
-  "a commit after its index has become stale": {
-    async write(kv) {
-      const Plan = z.object({ plan: z.string().default("free") });
-      // With an upgrade, the client also stores a mark, which only version 16 knows as proved.
-      const plans = kv.collection("plan/", Plan, {
-        upgrades: [(old: object) => old],
-        indexes: { plan: {} },
-      });
-      await kv.deleteRange({ prefix: "plan/" });
-      await kv.put("plan/old", '{"plan":"paid"}');
-      await plans.ready();
-      await kv.transaction(async (tx) => {
-        const count = await plans.in(tx).by("plan").count({ equals: "free" });
-        await kv.outsideTransaction(() => kv.put("plan/stale", "{}"));
-        tx.put("free-plans", `${count}`);
-      });
-    },
-    outcomes: { old: "stored", new: "INDEX_STALE" },
-  },
-};
+const RULES: Record<string, Rule> = {};
 
 /** Fails unless the cluster was created by the release that directly precedes this checkout. */
 export async function checkLastRelease({ cluster }: Site): Promise<void> {
