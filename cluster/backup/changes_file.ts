@@ -19,6 +19,7 @@
 
 import { Buffer } from "node:buffer";
 import { hasCode } from "../../base/errors.ts";
+import { FileName } from "../../base/files/file_name.ts";
 import {
   headOf,
   readPieces,
@@ -61,12 +62,14 @@ export interface Tail {
 /** Appends rounds to a new file. No file gets a second writer, so no salt is used again. */
 export class ChangesWriter implements Disposable {
   readonly #file: Deno.FsFile;
+  readonly #name: FileName;
   #last: Mark;
   /** The synced size of the file. A failed append is cut off at this size. */
   #bytes = MARK_BYTES;
 
   private constructor(path: string, first: Mark) {
     this.#file = Deno.openSync(path, { append: true });
+    this.#name = new FileName(path);
     this.#last = first;
   }
 
@@ -87,6 +90,7 @@ export class ChangesWriter implements Disposable {
    * Appends the backup of the next round durably.
    *
    * @throws {DkvError} as {@linkcode copyBackup} does. The round can then be tried again.
+   *   BACKUP_INVALID if the file has lost its name.
    */
   async append(chunks: AsyncIterable<Uint8Array>): Promise<Saved> {
     const mark = { ...this.#last, round: this.round + 1 };
@@ -100,6 +104,8 @@ export class ChangesWriter implements Disposable {
       await this.#file.truncate(this.#bytes);
       throw error;
     }
+    // The caller would take DISK_FAILED for the outage of a node, and try again.
+    this.#name.check("BACKUP_INVALID");
     this.#last = mark;
     this.#bytes += MARK_BYTES + saved.bytes;
     return saved;

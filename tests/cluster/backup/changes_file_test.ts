@@ -156,3 +156,14 @@ directoryTest(
     assertEquals([header?.round, tail], [2, null]);
   },
 );
+
+directoryTest(
+  "backup/changes_file: a round in a deleted file doesn't count as saved",
+  async (directory) => {
+    const path = `${directory}/1.changes`;
+    using writer = await ChangesWriter.create(path, 0);
+    Deno.removeSync(path);
+    const round = ReadableStream.from(await idleRound(1));
+    await assertRefused(writer.append(round));
+  },
+);

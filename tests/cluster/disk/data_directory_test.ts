@@ -1,4 +1,4 @@
-/** The lock of a data directory. */
+/** The lock of a data directory, and the names of its open files. */
 
 import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
@@ -6,6 +6,7 @@ import { Logger } from "../../../base/monitoring/log.ts";
 import { allSteps } from "../../../base/resources/scheduler.ts";
 import { DataDirectory } from "../../../cluster/disk/data_directory.ts";
 import { NodeMetrics } from "../../../cluster/monitoring/metrics.ts";
+import { simpleConfiguration } from "../../../replicate/members.ts";
 import { directoryTest } from "../../harness/needs.ts";
 
 function openDirectory(path: string): DataDirectory {
@@ -26,5 +27,55 @@ directoryTest(
       first.close();
     }
     openDirectory(path).close();
+  },
+);
+
+/** Opens a directory with the replicas `default`, `g1`, `g2` … */
+function openReplicas(path: string, count: number) {
+  const cleanup = new DisposableStack();
+  const files = cleanup.adopt(openDirectory(path), (files) => files.close());
+  allSteps(files.load(() => true));
+  const disks = Array.from({ length: count }, (_, at) => {
+    const disk = files.open(at === 0 ? "default" : `g${at}`, {
+      bootstrap: simpleConfiguration(["node1"]),
+      onFailure: () => {},
+    });
+    return cleanup.adopt(disk, () => disk.abandon());
+  });
+  return Object.assign(cleanup, { files, disks });
+}
+
+directoryTest(
+  "data directory: it notices each open file that is moved, replaced or deleted",
+  (path) => {
+    using opened = openReplicas(path, 2);
+    const { files } = opened;
+    files.journal.reserve();
+    const names = ["default.db-log.1", "default.db", "g1.db", "g1.db-wal"];
+    for (const file of names.map((name) => `${path}/${name}`)) {
+      const assertNoticed = () =>
+        assertThrows(() => files.checkNames(), DkvError, `${file} was deleted`);
+      files.checkNames();
+      Deno.renameSync(file, `${path}/away`);
+      assertNoticed();
+      Deno.copyFileSync(`${path}/away`, file);
+      assertNoticed();
+      Deno.renameSync(`${path}/away`, file);
+    }
+  },
+);
+
+directoryTest(
+  "data directory: a file that is frozen or closed may lose its name",
+  (path) => {
+    using opened = openReplicas(path, 3);
+    const { files, disks: [, frozen, closed] } = opened;
+    frozen!.rows.file.wal.freeze();
+    Deno.removeSync(frozen!.path);
+    closed!.abandon();
+    files.setAside("g2");
+    files.checkNames();
+    Deno.removeSync(`${path}/default.db`);
+    assertThrows(() => files.checkNames(), DkvError, "default.db was deleted");
   },
 );

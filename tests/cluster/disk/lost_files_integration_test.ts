@@ -1,0 +1,25 @@
+/** A running node whose files lose their names. */
+
+import { assertEquals } from "@std/assert";
+import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
+
+clusterTest(
+  "lost files: the node stops, and has all its writes once the files are back",
+  ONE_NODE,
+  async (cluster) => {
+    {
+      await using kv = await cluster.connectTo("node1");
+      await kv.put("order", "paid");
+    }
+    const directory = cluster.dataDir("node1");
+    Deno.renameSync(directory, cluster.path("away"));
+    Deno.mkdirSync(directory);
+    await eventually("the node stops", () => cluster.running().length === 0);
+    await cluster.logLine("node1", "was deleted, moved or replaced");
+
+    Deno.renameSync(cluster.path("away"), directory);
+    await cluster.restart("node1");
+    await using kv = await cluster.connectTo("node1");
+    assertEquals((await kv.get("order"))?.text(), "paid");
+  },
+);
