@@ -26,7 +26,7 @@ export const FILTER_FLAG = {
 };
 
 export const TOTALS_FLAGS = {
-  of: repeated("FIELD", "also print the sum, minimum and maximum of a field"),
+  of: repeated("FIELD", "also print a field's sum, minimum, maximum and mean"),
   "group-by": repeated("FIELD", "print a line for each value of a field"),
   each: text("ARRAY", "test and count each element of an array by itself"),
 };
@@ -149,7 +149,7 @@ export async function printTotals(
   const names = [
     ...groupBy.length === 0 ? [] : ["group"] as const,
     "count",
-    ...of.length === 0 ? [] : ["sum", "min", "max"] as const,
+    ...of.length === 0 ? [] : ["sum", "min", "max", "mean"] as const,
   ] as const;
   if (cli.isJson || names.length === 1) {
     for (const total of totals) {

@@ -66,7 +66,11 @@ export type {
 export type { ReadRecord } from "../client/collections/results.ts";
 export type { SchemaResult } from "../client/collections/schema.ts";
 export type { QueryDeleteProgress } from "../client/indexes/query_delete.ts";
-export type { ExtremeOf, SumOf } from "../client/indexes/totals_result.ts";
+export type {
+  ExtremeOf,
+  MeanOf,
+  SumOf,
+} from "../client/indexes/totals_result.ts";
 export type { KeyReader } from "../client/key_reader.ts";
 export type { KeyValue, NumberLike } from "../client/key_value.ts";
 export type { ListingOptions } from "../client/operations/operation.ts";

@@ -20,6 +20,12 @@ export type ExtremeOf<Amount> = Amount extends readonly unknown[]
   ? { [At in keyof Amount]: Amount[At] | null }
   : Amount | null;
 
+/** Like {@linkcode SumOf}, for a mean. */
+export type MeanOf<Amount> = Amount extends readonly unknown[]
+  ? { [At in keyof Amount]: number | null }
+  : unknown extends Amount ? unknown
+  : number | null;
+
 /** The totals of one group of records. With several fields in `of`, `Amount` is a tuple. */
 export interface Totals<Group = unknown, Amount = number | bigint> {
   /** The value of the field `groupBy`; null for the records that lack it, and without `groupBy`. */
@@ -36,6 +42,11 @@ export interface Totals<Group = unknown, Amount = number | bigint> {
   readonly min: ExtremeOf<Amount>;
   /** The highest of these numbers or dates; null if there are none. */
   readonly max: ExtremeOf<Amount>;
+  /**
+   * The exact sum, divided by how many numbers it has, and rounded to a number. That isn't
+   * `sum / count` if a record has null or an array. Null without any number, and for dates.
+   */
+  readonly mean: MeanOf<Amount>;
 }
 
 /** Which options are arrays, so that their results are arrays, too. @internal */
@@ -72,10 +83,10 @@ export function resultsOf(
     ? [...groups].sort((a, b) => a.order < b.order ? -1 : 1)
     : [groups[0] ?? none];
   return sorted.map(({ values, count, totals }) => {
-    const results = totals.map((total, at) =>
-      exactResultOf(total, fields[at]!)
-    );
-    const partOf = (name: "sum" | "min" | "max", fallback: 0 | null) =>
+    const results = totals.map((total, at) => (
+      { ...exactResultOf(total, fields[at]!), mean: total.mean() }
+    ));
+    const partOf = (name: "sum" | "min" | "max" | "mean", fallback: 0 | null) =>
       shape.hasSums
         ? results.map((result) => result[name])
         : results[0]?.[name] ?? fallback;
@@ -85,6 +96,7 @@ export function resultsOf(
       sum: partOf("sum", 0),
       min: partOf("min", null),
       max: partOf("max", null),
+      mean: partOf("mean", null),
     };
   });
 }

@@ -184,8 +184,11 @@ export async function createScanTable(postgres: Postgres): Promise<ScanServer> {
   };
 }
 
+/** Without the mean, which PostgreSQL rounds differently. */
 function textOf(total: object): string {
-  return Object.values(total).join();
+  return Object.entries(total).filter(([name]) => name !== "mean").map((
+    [, value],
+  ) => value).join();
 }
 
 /** Returns the server's CPU time for each scanned record in µs, and the latencies of gets in ms. */

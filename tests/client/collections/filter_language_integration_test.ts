@@ -31,19 +31,23 @@ const day = (n: number) => new Date(Date.UTC(2027, 0, n));
 const line = (sku: string, count: number, cents: number) => (
   { sku, count, cents }
 );
-const ORDERS: Order[] = [{
-  status: "open",
-  at: day(1),
-  tags: ["web", "gift"],
-  members: { "bob@example.com": "editor" },
-  lines: [line("pear", 1, 100), line("piano", 9, 900_000)],
-}, {
-  status: "done",
-  at: day(2),
-  tags: ["web"],
-  members: { ann: "viewer" },
-  lines: [line("pear", 5, 200)],
-}, { status: "done", at: day(3), tags: [], members: {}, lines: [] }];
+const ORDERS: Order[] = [
+  {
+    status: "open",
+    at: day(1),
+    tags: ["web", "gift"],
+    members: { "bob@example.com": "editor" },
+    lines: [line("pear", 1, 100), line("piano", 9, 900_000)],
+  },
+  {
+    status: "done",
+    at: day(2),
+    tags: ["web"],
+    members: { ann: "viewer" },
+    lines: [line("pear", 5, 200)],
+  },
+  { status: "done", at: day(3), tags: [], members: {}, lines: [] },
+];
 
 async function ordersOf(kv: Pick<Client, "collection">, prefix: string) {
   const orders = kv.collection(prefix, ORDER, { indexes: { status: {} } });
@@ -90,16 +94,20 @@ clientSteps("the language of filters", {
       "1,2",
     );
     assertEquals(
-      await find(or({ status: is({ anyOf: ["open"] }) }, {
-        members: is({ at: ["ann", is({ anyOf: ["viewer"] })] }),
-      })),
+      await find(
+        or(
+          { status: is({ anyOf: ["open"] }) },
+          { members: is({ at: ["ann", is({ anyOf: ["viewer"] })] }) },
+        ),
+      ),
       "0,1",
     );
     const search = (status?: "open" | "done", from?: Date, part?: string) =>
       find(
-        and({ status: ifDefined(status), at: is({ gte: ifDefined(from) }) }, {
-          tags: is({ contains: ifDefined(part) }),
-        }),
+        and(
+          { status: ifDefined(status), at: is({ gte: ifDefined(from) }) },
+          { tags: is({ contains: ifDefined(part) }) },
+        ),
       );
     assertEquals(await search(), "0,1,2");
     assertEquals(await search("done"), "1,2");
@@ -199,7 +207,14 @@ clientSteps("the language of filters", {
       assertEquals(totals.map(({ sum }) => sum), [[200, 5], [100, 1]]);
       assertEquals(
         await orders.by("status").totals({ equals: "done", of: "at" }),
-        [{ group: null, count: 2, sum: 0, min: day(2), max: day(3) }],
+        [{
+          group: null,
+          count: 2,
+          sum: 0,
+          min: day(2),
+          max: day(3),
+          mean: null,
+        }],
       );
     }
     const loose = admin.collection("loose/");

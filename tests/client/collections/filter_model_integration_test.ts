@@ -62,13 +62,18 @@ const field = fc.constantFrom(...FIELDS);
 const write: fc.Arbitrary<Write> = fc.record({
   key: fc.constantFrom(..."klmnopqrstuvwxyz"),
   isOld: fc.nat(4).map((n) => n === 0),
-  fields: fc.option(fc.record({
-    a: digit,
-    b: value,
-    list: fc.array(digit, { maxLength: 3 }),
-    preset: digit,
-    renamed: digit,
-  }, { requiredKeys: ["a", "list", "renamed"] })),
+  fields: fc.option(
+    fc.record(
+      {
+        a: digit,
+        b: value,
+        list: fc.array(digit, { maxLength: 3 }),
+        preset: digit,
+        renamed: digit,
+      },
+      { requiredKeys: ["a", "list", "renamed"] },
+    ),
+  ),
 });
 const test: fc.Arbitrary<Test> = fc.oneof(
   fc.record({ anyOf: fc.array(value, { maxLength: 3 }) }),
@@ -110,7 +115,8 @@ function totalsOf(records: Fields[], { of, groupBy }: Question["totals"]) {
       .filter((value) => value !== null).sort((a, b) => a - b);
     const sum = numbers.reduce((sum, number) => sum + number, 0);
     const [min = null, max = null] = [numbers[0], numbers.at(-1)];
-    return { group, count: members.length, sum, min, max };
+    const mean = numbers.length === 0 ? null : sum / numbers.length;
+    return { group, count: members.length, sum, min, max, mean };
   });
 }
 

@@ -120,11 +120,11 @@ function assertTotals(
   rows: Answer[1],
 ): void {
   assertEquals(totals.length, rows.length);
-  for (const [at, { group, count, sum, min, max }] of totals.entries()) {
+  for (const [at, { group, count, sum, min, max, mean }] of totals.entries()) {
     const values = [
       ...group,
       count,
-      ...sum.flatMap((sum, at) => [sum, min[at], max[at]]),
+      ...sum.flatMap((sum, at) => [sum, min[at], max[at], mean[at]]),
     ];
     assertEquals(values.length, rows[at]!.length);
     for (const [column, value] of values.entries()) {

@@ -332,6 +332,12 @@ function questionOf(hasEach: boolean): fc.Arbitrary<Question> {
         path === "at" ? "'0'" : `coalesce(sum(${columnOf(path)}), 0)::text`,
         shown(`min(${columnOf(path)})`, path),
         shown(`max(${columnOf(path)})`, path),
+        // `avg` rounds to 16 digits, which needn't give the nearest number.
+        path === "at"
+          ? "NULL"
+          : `(round(sum(${columnOf(path)})::numeric, 60) / nullif(count(${
+            columnOf(path)
+          }), 0))::text`,
       ]),
     ];
     const grouping = groups.length === 0

@@ -76,6 +76,7 @@ export function totalsPipelineOf(query: Query): Document[] {
         sum: { $sum: "$minutes" },
         min: { $min: "$minutes" },
         max: { $max: "$minutes" },
+        mean: { $avg: "$minutes" },
       },
     },
     { $sort: { _id: 1 } },

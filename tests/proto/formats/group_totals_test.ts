@@ -1,5 +1,6 @@
-import { assertEquals, assertLess } from "@std/assert";
+import { assertEquals, assertLess, assertThrows } from "@std/assert";
 import * as fc from "fast-check";
+import { DkvError } from "../../../base/errors.ts";
 import { ExactSum } from "../../../proto/formats/exact_sum.ts";
 import type { PlanMessage } from "../../../proto/formats/filter_message.ts";
 import {
@@ -75,7 +76,9 @@ Deno.test("totals: neither the order of the records nor their calls change a res
       for (const fields of left) assertEquals(totals.addRead(fields), null);
     }
     return totals.groups.sort((a, b) => a.order < b.order ? -1 : 1)
-      .map(({ values, count, totals }) => [values, count, totals[0]!.result()]);
+      .map((
+        { values, count, totals },
+      ) => [values, count, totals[0]!.result(), totals[0]!.mean()]);
   };
   await fc.assert(
     fc.property(fc.array(fc.array(record, { maxLength: 4 })), (calls) => {
@@ -109,4 +112,52 @@ Deno.test("totals: a node leaves the records that would cost too much to the cli
     typeof totals.groups[0],
   ];
   assertEquals([count, total!.result().sum], [310, 10 * 10 + 300 * 300]);
+});
+
+Deno.test("totals: a mean divides the exact sum by the numbers that were added", () => {
+  const cases = {
+    "3 4 null": 3.5,
+    "[2,4] [] 6": 4,
+    "0.1 0.2 0.3": 0.2,
+    "-1 0 0": -1 / 3,
+    "1e308 1e308": 1e308,
+    '{"$numberLong":"1"} {"$numberDecimal":"0.50"}': 0.75,
+    '{"$date":"2027-01-01T00:00:00Z"}': null,
+    "null": null,
+  };
+  for (const [values, mean] of Object.entries(cases)) {
+    const { totals, fieldsOf } = totalsOf({ of: ["n"] });
+    for (const n of values.split(" ")) totals.addRead(fieldsOf(`{"n":${n}}`));
+    assertEquals(totals.groups[0]!.totals[0]!.mean(), mean, values);
+  }
+});
+
+Deno.test("totals: the limit of groups is divided by the number of sums", () => {
+  const groupBy = [{ field: "g", bounds: [] }];
+  for (const [sums, max] of [[0, 100_000], [8, 12_500]] as const) {
+    const { totals, fieldsOf } = totalsOf({
+      of: Array(sums).fill("n"),
+      groupBy,
+    });
+    const g = Array.from({ length: max }, (_, at) => at);
+    assertEquals(totals.addRead(fieldsOf(JSON.stringify({ g }))), null);
+    assertThrows(
+      () => totals.addRead(fieldsOf('{"g":-1}')),
+      DkvError,
+      `more than ${max} groups`,
+    );
+  }
+});
+
+Deno.test("totals: a node leaves a record with too many groups to the client", () => {
+  for (const each of [undefined, "g"]) {
+    const { filter, fieldsOf } = totalsOf({
+      groupBy: [{ field: "g", bounds: [] }],
+      each,
+    });
+    const node = new GroupTotals(filter, 2);
+    assertEquals(node.addStored(fieldsOf('{"g":[1,2,3]}')), false);
+    assertEquals(node.groups.length, 0);
+    assertEquals(node.addStored(fieldsOf('{"g":[1,2]}')), true);
+  }
 });
