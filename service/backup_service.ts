@@ -379,11 +379,10 @@ export class BackupService {
     const cursors = new Map(since && [[group, since]]);
     const address = this.#cluster.addressOf(nodeId) ?? "";
     const login = this.#admin.authentication.credentialsOf(job.caller);
-    return this.#relay({ ...login, nodeId, address }, {
-      ...job,
-      group,
-      cursors,
-    });
+    return this.#relay(
+      { ...login, nodeId, address },
+      { ...job, group, cursors },
+    );
   }
 
   /** All groups except `default` and the groups of unfinished restores. */

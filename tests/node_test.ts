@@ -102,15 +102,22 @@ function swaps(
   );
 }
 
-clusterSteps("node: every API survives the leader", { kvConnect: {} }, {
-  ...swaps("writes", { from: "", to: "first" }),
-  async "a job outlives the killed leader"({ cluster }) {
-    await using kv = await connect(cluster.addresses, { timeoutMs });
-    await kv.queue("jobs").enqueue("job");
-    await cluster.kill(await cluster.leader());
-    const handled = Promise.withResolvers<string>();
-    await kv.queue("jobs").listen((job) => handled.resolve(job.text()));
-    assertEquals(await handled.promise, "job");
+clusterSteps(
+  "node: every API survives the leader",
+  { kvConnect: {} },
+  {
+    ...swaps("writes", { from: "", to: "first" }),
+    async "a job outlives the killed leader"({ cluster }) {
+      await using kv = await connect(cluster.addresses, { timeoutMs });
+      await kv.queue("jobs").enqueue("job");
+      await cluster.kill(await cluster.leader());
+      const handled = Promise.withResolvers<string>();
+      await kv.queue("jobs").listen((job) => handled.resolve(job.text()));
+      assertEquals(await handled.promise, "job");
+    },
+    ...swaps("reads its write, and writes again", {
+      from: "first",
+      to: "last",
+    }),
   },
-  ...swaps("reads its write, and writes again", { from: "first", to: "last" }),
-});
+);

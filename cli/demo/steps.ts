@@ -92,10 +92,13 @@ export async function deleteAndRead(cluster: DemoCluster): Promise<MadeChange> {
   const local = await read({ allowStale: true });
   const before = await read({ revision: revision - 1 });
   const then = `at revision ${revision - 1}`;
-  printTable(["READ", ...cluster.nodes.map(({ id }) => id)], [
-    [bold("now"), ...now.map((text) => text ? red(text) : "not found")],
-    [bold(then), ...before.map((text) => text ?? red("not found"))],
-  ]);
+  printTable(
+    ["READ", ...cluster.nodes.map(({ id }) => id)],
+    [
+      [bold("now"), ...now.map((text) => text ? red(text) : "not found")],
+      [bold(then), ...before.map((text) => text ?? red("not found"))],
+    ],
+  );
   const left = [...now, ...local].filter((text) => text !== undefined).length;
   verify(
     deleted === 1 && left === 0,

@@ -150,10 +150,10 @@ export class Batches {
       const hooked = await table.find(where, { limit });
       for (const child of hooked) spared.push([child, { table, where }]);
       const others = { field: "id", operator: "not_in", value: idsOf(hooked) };
-      await batches.change({ table, where: [...where, others] }, {
-        isDelete,
-        apply: (batch, tx) => table.release(batch, { key, tx }),
-      });
+      await batches.change(
+        { table, where: [...where, others] },
+        { isDelete, apply: (batch, tx) => table.release(batch, { key, tx }) },
+      );
     }
     for (const [child, target] of spared) {
       await batches.#releaseDependents(child, target);

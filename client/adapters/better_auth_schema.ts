@@ -70,16 +70,20 @@ export interface ForeignKey {
  */
 const UNDECLARED_LOOKUPS: Readonly<Record<string, readonly string[][]>> = {
   account: [["accountId", "providerId"]],
-  invitation: [["email", "organizationId"], ["organizationId", "status"], [
-    "teamId",
-  ]],
+  invitation: [
+    ["email", "organizationId"],
+    ["organizationId", "status"],
+    ["teamId"],
+  ],
   member: [["userId", "organizationId"]],
   oauthClient: [["referenceId"]],
   organization: [["stripeCustomerId"]],
   rateLimit: [["lastRequest"]],
-  subscription: [["referenceId"], ["stripeCustomerId"], [
-    "stripeSubscriptionId",
-  ]],
+  subscription: [
+    ["referenceId"],
+    ["stripeCustomerId"],
+    ["stripeSubscriptionId"],
+  ],
   teamMember: [["userId", "teamId"]],
   user: [["stripeCustomerId"]],
   walletAddress: [["address"]],

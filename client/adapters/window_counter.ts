@@ -28,12 +28,15 @@ export async function addHits(
 ): Promise<Hits> {
   // `modify` ignores `ttlMs` if the key has a TTL already, so later hits don't extend the window.
   const ttl = windowMs > 0 ? { ttlMs: storableTtlMs(windowMs) } : {};
-  const { results: [, read] } = await new LowLevel(keys).transact({
-    then: [{ type: "modify", key, function: "add", operand: by, ...ttl }, {
-      type: "get",
-      key,
-    }],
-  }, { signal });
+  const { results: [, read] } = await new LowLevel(keys).transact(
+    {
+      then: [
+        { type: "modify", key, function: "add", operand: by, ...ttl },
+        { type: "get", key },
+      ],
+    },
+    { signal },
+  );
   const entry = read?.type === "get" ? read.entry : null;
   return entry === null ? { count: by, endMs: Date.now() } : hitsOf(entry);
 }

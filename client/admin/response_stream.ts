@@ -32,16 +32,20 @@ export async function openStream<Response>(
   let wake = () => {};
   const news = () => new Promise<void>((resolve) => wake = resolve);
   const started = news();
-  const call = endpoint.open(method, {
-    onMessage(message) {
-      if (queued.push(message) >= QUEUED_RESPONSES) call.pause();
-      wake();
+  const call = endpoint.open(
+    method,
+    {
+      onMessage(message) {
+        if (queued.push(message) >= QUEUED_RESPONSES) call.pause();
+        wake();
+      },
+      onEnd(error) {
+        failure = error;
+        wake();
+      },
     },
-    onEnd(error) {
-      failure = error;
-      wake();
-    },
-  }, { signal });
+    { signal },
+  );
   call.send(request);
   call.end();
   const timer = after(timeoutMs, () => call.fail(noResponse(endpoint.address)));

@@ -133,10 +133,10 @@ export const NODE_WARNINGS: readonly Warning<readonly NodeRow[]>[] = [
     },
   },
   {
-    alerts: [["DkvCertificateExpires", "dkv_certificate_expires_seconds"], [
-      "DkvCertificateRefused",
-      "dkv_certificate_refused",
-    ]],
+    alerts: [
+      ["DkvCertificateExpires", "dkv_certificate_expires_seconds"],
+      ["DkvCertificateRefused", "dkv_certificate_refused"],
+    ],
     lines: ofEachNode(({ certificateWarning }) => certificateWarning),
   },
 ];
@@ -162,10 +162,10 @@ export const DATABASE_WARNINGS: readonly Warning<DatabaseList>[] = [
     lines: ofEachDatabase(splitAdviceOf),
   },
   {
-    alerts: [["DkvIndexFailed", "dkv_database_indexes"], [
-      "DkvIndexNotReady",
-      "dkv_database_indexes",
-    ]],
+    alerts: [
+      ["DkvIndexFailed", "dkv_database_indexes"],
+      ["DkvIndexNotReady", "dkv_database_indexes"],
+    ],
     lines: ({ databases }) => databases.flatMap(indexWarningsOf),
   },
   {

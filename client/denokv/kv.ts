@@ -318,18 +318,21 @@ export class Kv implements Disposable, AsyncDisposable {
     const encoded = keys.map(toKey);
     const states = this.#states<T>(keys, { encoded, signal: stop.signal });
     // Jest with jsdom has no global `ReadableStream`.
-    return new (streams.ReadableStream as typeof ReadableStream)({
-      pull: async (controller) => {
-        const next = await states.next().catch((error) => {
-          if (this.#closed === null && !stop.signal.aborted) throw error;
-          return { value: undefined };
-        });
-        if (stop.signal.aborted) return;
-        if (next.value === undefined) controller.close();
-        else controller.enqueue(next.value);
+    return new (streams.ReadableStream as typeof ReadableStream)(
+      {
+        pull: async (controller) => {
+          const next = await states.next().catch((error) => {
+            if (this.#closed === null && !stop.signal.aborted) throw error;
+            return { value: undefined };
+          });
+          if (stop.signal.aborted) return;
+          if (next.value === undefined) controller.close();
+          else controller.enqueue(next.value);
+        },
+        cancel: () => stop.abort(),
       },
-      cancel: () => stop.abort(),
-    }, { highWaterMark: 0 });
+      { highWaterMark: 0 },
+    );
   }
 
   async *#states<T extends readonly unknown[]>(
@@ -440,11 +443,14 @@ function atomicWrite(
   );
   const shardHash = requests.shardHashOf("");
   const { pipeline } = requests.shards.at(shardHash);
-  return pipeline.submit({ type: "atomicWrite", ...write }, {
-    ...requests.limited({}),
-    write: true,
-    shardHash,
-    targets: keys.concat(write.enqueues?.[0]?.queue ?? []),
-    convert: (response) => response,
-  });
+  return pipeline.submit(
+    { type: "atomicWrite", ...write },
+    {
+      ...requests.limited({}),
+      write: true,
+      shardHash,
+      targets: keys.concat(write.enqueues?.[0]?.queue ?? []),
+      convert: (response) => response,
+    },
+  );
 }

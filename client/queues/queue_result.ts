@@ -105,22 +105,26 @@ function watchUntilEnd(
   const { writeRequest, readResponse } = QUEUES_WATCH_MESSAGE;
   let message: api.QueueMessage | null = null;
   return new Promise((resolve, reject) => {
-    const call = endpoint.open(QUEUES_WATCH_MESSAGE, {
-      onMessage(bytes) {
-        try {
-          message = updated(message, readResponse(responseReader(bytes)));
-          if (message !== null) onChange(message);
-          const state = message?.state;
-          if (state && state !== "completed" && state !== "dead") return;
-          resolve(message);
-        } catch (error) {
-          reject(error);
-        }
-        call.cancel();
+    const call = endpoint.open(
+      QUEUES_WATCH_MESSAGE,
+      {
+        onMessage(bytes) {
+          try {
+            message = updated(message, readResponse(responseReader(bytes)));
+            if (message !== null) onChange(message);
+            const state = message?.state;
+            if (state && state !== "completed" && state !== "dead") return;
+            resolve(message);
+          } catch (error) {
+            reject(error);
+          }
+          call.cancel();
+        },
+        onEnd: (error) =>
+          reject(error ?? cannotReach(endpoint.address, "the stream ended")),
       },
-      onEnd: (error) =>
-        reject(error ?? cannotReach(endpoint.address, "the stream ended")),
-    }, { signal });
+      { signal },
+    );
     call.send(encode(writeRequest, request));
     call.end();
   });

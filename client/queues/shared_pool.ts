@@ -201,7 +201,7 @@ export class SharedPool extends HandlerPool {
       if (
         !first ||
         (session.counts.running - first.counts.running ||
-            session.turn - first.turn) < 0
+          session.turn - first.turn) < 0
       ) {
         first = session;
       }

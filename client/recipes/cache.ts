@@ -126,29 +126,33 @@ export class Cache implements Disposable {
   constructor(requests: Requests, options: CacheOptions) {
     this.#requests = requests;
     this.#bytesMax = options.bytesMax ?? BYTES_DEFAULT;
-    this.#feeds = new Feeds(requests, {
-      keysOnly: true,
-      // A new watch has opened (`load`), or the watch has failed (`lose`): changes may be missing.
-      load: () => this.#clear(),
-      lose: () => this.#clear(),
-      apply: (_, changes) => {
-        for (const { keyBytes, revision } of changes) {
-          this.#invalidate(nameOf(keyBytes), revision);
-        }
+    this.#feeds = new Feeds(
+      requests,
+      {
+        keysOnly: true,
+        // A new watch has opened (`load`), or the watch has failed (`lose`): changes may be missing.
+        load: () => this.#clear(),
+        lose: () => this.#clear(),
+        apply: (_, changes) => {
+          for (const { keyBytes, revision } of changes) {
+            this.#invalidate(nameOf(keyBytes), revision);
+          }
+        },
+        // The feeds call these two for this client's writes. `names` is null for a wide write.
+        beforeWrite: (name) => this.#sendFallback(name),
+        write: (write, { names, catchUp, put }) => {
+          if (names === null) this.#bypassDuring(write, catchUp);
+          else if (put && this.#isWorthKeeping(names[0]!)) {
+            this.#fillFromPut(names[0]!, put, write);
+          } else {
+            // The next read of a written key goes to the cluster, behind the write, and so sees it.
+            for (const name of names) this.#empty(name);
+          }
+          return write;
+        },
       },
-      // The feeds call these two for this client's writes. `names` is null for a wide write.
-      beforeWrite: (name) => this.#sendFallback(name),
-      write: (write, { names, catchUp, put }) => {
-        if (names === null) this.#bypassDuring(write, catchUp);
-        else if (put && this.#isWorthKeeping(names[0]!)) {
-          this.#fillFromPut(names[0]!, put, write);
-        } else {
-          // The next read of a written key goes to the cluster, behind the write, and so sees it.
-          for (const name of names) this.#empty(name);
-        }
-        return write;
-      },
-    }, { ...options, bytesMax: this.#bytesMax });
+      { ...options, bytesMax: this.#bytesMax },
+    );
   }
 
   /** About how much memory the cached keys take. */
@@ -272,9 +276,11 @@ export class Cache implements Disposable {
     }
     // No write of the key was waiting to be sent when the caller joined (`waiting/turns.ts`). So
     // any write that waits now is a later call, and `withTurn` lets this read pass it.
-    return await this.#miss(name, { ...caller, hasWholeTimeout: false }, {
-      requests: this.#requests.withTurn(),
-    });
+    return await this.#miss(
+      name,
+      { ...caller, hasWholeTimeout: false },
+      { requests: this.#requests.withTurn() },
+    );
   }
 
   /**

@@ -122,37 +122,41 @@ export class Mirror implements Disposable {
 
   private constructor(requests: Requests, { check, ...options }: OpenOptions) {
     this.#bytesMax = options.bytesMax ?? BYTES_DEFAULT;
-    this.#feeds = new Feeds(requests, {
-      keysOnly: false,
-      check: check && inPresentContext(check),
-      load: (feed, state) => this.#load(feed, state),
-      // A stale mirror reads its due TTLs again before it counts as fresh.
-      prepare: () => this.#renew(),
-      // A node has sent the cluster's time, by which a TTL may end sooner than estimated.
-      onTime: () => this.#scheduleRenewal(),
-      // After a split, the keys stay in the mirror, and move to the feeds of the new shards.
-      handOver: (feed, heirOf) => {
-        this.#refusals.delete(feed);
-        for (const name of this.#items.keys()) {
-          const item = this.#items.get(name)!;
-          if (item.feed !== feed) continue;
-          item.feed = heirOf(requests.prefix.add(item.entry.keyBytes));
-        }
+    this.#feeds = new Feeds(
+      requests,
+      {
+        keysOnly: false,
+        check: check && inPresentContext(check),
+        load: (feed, state) => this.#load(feed, state),
+        // A stale mirror reads its due TTLs again before it counts as fresh.
+        prepare: () => this.#renew(),
+        // A node has sent the cluster's time, by which a TTL may end sooner than estimated.
+        onTime: () => this.#scheduleRenewal(),
+        // After a split, the keys stay in the mirror, and move to the feeds of the new shards.
+        handOver: (feed, heirOf) => {
+          this.#refusals.delete(feed);
+          for (const name of this.#items.keys()) {
+            const item = this.#items.get(name)!;
+            if (item.feed !== feed) continue;
+            item.feed = heirOf(requests.prefix.add(item.entry.keyBytes));
+          }
+        },
+        lose: (feed, error) => this.#lose(feed, error, options),
+        apply: (feed, changes) => {
+          for (const { keyBytes, entry } of changes) {
+            this.#set(nameOf(keyBytes), entry && { entry, feed });
+          }
+          this.#checkSize(this.#bytes);
+        },
+        // A write of this client returns only when the mirror has that write, or counts as stale.
+        write: (write, { names, catchUp }) =>
+          write.finally(async () => {
+            await catchUp();
+            if (this.#feeds.isFresh) await this.#reread(names ?? []);
+          }),
       },
-      lose: (feed, error) => this.#lose(feed, error, options),
-      apply: (feed, changes) => {
-        for (const { keyBytes, entry } of changes) {
-          this.#set(nameOf(keyBytes), entry && { entry, feed });
-        }
-        this.#checkSize(this.#bytes);
-      },
-      // A write of this client returns only when the mirror has that write, or counts as stale.
-      write: (write, { names, catchUp }) =>
-        write.finally(async () => {
-          await catchUp();
-          if (this.#feeds.isFresh) await this.#reread(names ?? []);
-        }),
-    }, { ...options, bytesMax: this.#bytesMax });
+      { ...options, bytesMax: this.#bytesMax },
+    );
     this.#feeds.closing.signal.onabort = () => {
       clearTimeout(this.#renewTimer);
       this.#feeds.confirmed.reject(closedError());

@@ -98,11 +98,15 @@ export class ShardRoute implements ListenerRoute {
   ): Promise<unknown> {
     const then = [{ type: "setCapacity", ...request }] as const;
     return this.#shard.endpoints
-      .write(KEY_VALUE_TRANSACT, { compares: [], then, else: [] }, {
-        signal,
-        // The listener has begun earlier, so a client that is closing still sends this write.
-        continuesCall: true,
-      });
+      .write(
+        KEY_VALUE_TRANSACT,
+        { compares: [], then, else: [] },
+        {
+          signal,
+          // The listener has begun earlier, so a client that is closing still sends this write.
+          continuesCall: true,
+        },
+      );
   }
 
   stop(request: api.StopListeningRequest): Promise<unknown> {

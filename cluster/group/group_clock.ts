@@ -184,7 +184,7 @@ export class GroupClock {
     const isOver = (key: Key | Range) =>
       typeof key !== "string" ||
       store.timers.leaseInfo(store.timers.leaseOfKey(key) ?? 0n, timeMs)
-          ?.remainingMs === 0;
+        ?.remainingMs === 0;
     return deadlineMs <= timeMs && (keys?.some(isOver) ?? true);
   }
 

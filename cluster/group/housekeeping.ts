@@ -272,10 +272,10 @@ export class Housekeeping {
     // A hold keeps revisions beyond `historyMs`, and their times must stay with them. The revision
     // of an empty store is left out, or a store without writes would keep its whole timeline.
     const keptAfterRevision = Math.max(compactRevision, EMPTY_STATE.revision);
-    disk.rows.pruneTimeline({ revision, timeMs, keptAfterRevision }, {
-      isDiskFull,
-      hasQuota: this.#options.hasBytesQuota(),
-    });
+    disk.rows.pruneTimeline(
+      { revision, timeMs, keptAfterRevision },
+      { isDiskFull, hasQuota: this.#options.hasBytesQuota() },
+    );
     disk.rows.messages.pruneLog({
       timeMs,
       isDiskTight: outputs.diskRoom().is("tight"),

@@ -312,7 +312,7 @@ export class Proposals {
       bytes: data.length,
       isReady: () =>
         store().keys.firstDeadlineMs >
-          Math.min(untilMs, store().expiry.untilMs),
+        Math.min(untilMs, store().expiry.untilMs),
       resume,
       giveUp: ({ code, message } = AWAITS_EXPIRY) =>
         waiter.settle(new DkvError(code, `${message}. ${NOTHING_CHANGED}`)),

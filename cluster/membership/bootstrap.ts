@@ -263,11 +263,10 @@ export class Bootstrap {
    */
   announce(): void {
     for (const [nodeId, address] of this.#addresses()) {
-      this.#options.ask({ nodeId, address }, {
-        hello: this.#hello(),
-        timeoutMs: ANSWER_MS_MIN,
-        respond: () => {},
-      });
+      this.#options.ask(
+        { nodeId, address },
+        { hello: this.#hello(), timeoutMs: ANSWER_MS_MIN, respond: () => {} },
+      );
     }
   }
 
@@ -326,21 +325,24 @@ export class Bootstrap {
     if (data() !== null || hasReport || unchecked.has(nodeId)) return;
     if (this.#dialers.size + unchecked.size >= MEMBERS_MAX) return;
     unchecked.add(nodeId);
-    ask({ nodeId, address }, {
-      hello: { ...this.#hello(), nodeId: "" },
-      timeoutMs: ANSWER_MS_MAX,
-      respond: (response) => {
-        unchecked.delete(nodeId);
-        const answer = answerOf(response, { nodeId, address });
-        if (typeof answer === "string" || answer.memberId === "") return;
-        if (!answer.members.map(nodeOfMember).includes(identity().nodeId)) {
-          return;
-        }
-        this.#dialers.set(nodeId, address);
-        this.#news.add(nodeId);
-        this.#askAgain();
+    ask(
+      { nodeId, address },
+      {
+        hello: { ...this.#hello(), nodeId: "" },
+        timeoutMs: ANSWER_MS_MAX,
+        respond: (response) => {
+          unchecked.delete(nodeId);
+          const answer = answerOf(response, { nodeId, address });
+          if (typeof answer === "string" || answer.memberId === "") return;
+          if (!answer.members.map(nodeOfMember).includes(identity().nodeId)) {
+            return;
+          }
+          this.#dialers.set(nodeId, address);
+          this.#news.add(nodeId);
+          this.#askAgain();
+        },
       },
-    });
+    );
   }
 
   /**
@@ -381,16 +383,19 @@ export class Bootstrap {
       this.#askAgain();
     });
     if (waiting.length > 1) return;
-    this.#options.ask({ nodeId, address }, {
-      // The hello has no node id. Otherwise, the other node would check this question in turn, and
-      // the checks would never end.
-      hello: { ...this.#hello(), nodeId: "" },
-      timeoutMs,
-      respond: (response) => {
-        this.#checks.delete(nodeId);
-        for (const check of waiting) check(response);
+    this.#options.ask(
+      { nodeId, address },
+      {
+        // The hello has no node id. Otherwise, the other node would check this question in turn, and
+        // the checks would never end.
+        hello: { ...this.#hello(), nodeId: "" },
+        timeoutMs,
+        respond: (response) => {
+          this.#checks.delete(nodeId);
+          for (const check of waiting) check(response);
+        },
       },
-    });
+    );
   }
 
   #hello(): Hello {

@@ -104,17 +104,20 @@ export class RemovalCheck {
     const nodeId = nodeOfMember(voter);
     const address = addressOf(nodeId);
     if (address === undefined) return;
-    ask({ nodeId, address }, {
-      // The hello introduces this node. With a node id in it, the voter would take this node for a
-      // node that is starting.
-      hello: { ...hello(), nodeId: "" },
-      timeoutMs: ANSWER_MS,
-      respond: (response) => {
-        if (response instanceof DkvError) return;
-        this.#isRemoved ||= this.#isFrom(voter, response) &&
-          this.#showsRemoval(response);
+    ask(
+      { nodeId, address },
+      {
+        // The hello introduces this node. With a node id in it, the voter would take this node for a
+        // node that is starting.
+        hello: { ...hello(), nodeId: "" },
+        timeoutMs: ANSWER_MS,
+        respond: (response) => {
+          if (response instanceof DkvError) return;
+          this.#isRemoved ||= this.#isFrom(voter, response) &&
+            this.#showsRemoval(response);
+        },
       },
-    });
+    );
   }
 
   /**

@@ -21,18 +21,21 @@ async function reserve(seat: string, visitor: string): Promise<boolean> {
 /** Sends the reservations to a browser: the current ones first, then every change. */
 function liveReservations(): Response {
   const changes = seats.watch({ withCurrent: true });
-  const events = new ReadableStream<string>({
-    async pull(stream) {
-      // A proxy closes a silent connection. Browsers ignore this comment.
-      const timer = setInterval(() => stream.enqueue(":\n\n"), 15_000);
-      const next = await changes.next().finally(() => clearInterval(timer));
-      if (next.done) return;
-      const { key: seat, entry } = next.value;
-      const visitor = entry?.text() ?? null;
-      stream.enqueue(`data: ${JSON.stringify({ seat, visitor })}\n\n`);
+  const events = new ReadableStream<string>(
+    {
+      async pull(stream) {
+        // A proxy closes a silent connection. Browsers ignore this comment.
+        const timer = setInterval(() => stream.enqueue(":\n\n"), 15_000);
+        const next = await changes.next().finally(() => clearInterval(timer));
+        if (next.done) return;
+        const { key: seat, entry } = next.value;
+        const visitor = entry?.text() ?? null;
+        stream.enqueue(`data: ${JSON.stringify({ seat, visitor })}\n\n`);
+      },
+      cancel: async () => void await changes.return(),
     },
-    cancel: async () => void await changes.return(),
-  }, { highWaterMark: 0 });
+    { highWaterMark: 0 },
+  );
   const headers = {
     "content-type": "text/event-stream",
     "x-accel-buffering": "no", // Otherwise, nginx holds the events back.

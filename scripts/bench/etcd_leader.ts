@@ -35,10 +35,14 @@ export function connectToLeader(store: EtcdApi): Promise<EtcdLeader> {
     const call = (method: string, request: object) =>
       new Promise<void>((resolve, reject) => {
         const [path, encode] = grpc.method(method);
-        const started = channel.call({ path }, {
-          onMessage: () => {},
-          onEnd: (error) => error ? reject(error) : resolve(),
-        }, { database: "", timeoutMs: TIMEOUT_MS });
+        const started = channel.call(
+          { path },
+          {
+            onMessage: () => {},
+            onEnd: (error) => error ? reject(error) : resolve(),
+          },
+          { database: "", timeoutMs: TIMEOUT_MS },
+        );
         started.send(encode(request));
         started.end();
         channel.flush();

@@ -115,8 +115,10 @@ async function etcd(cleanup: Cleanup): Promise<Victim | null> {
   if (store === null) return null;
   const { members } = await cleanup.own(() =>
     deploy(async (stack) => ({
-      members: await Array.fromAsync(store.addresses, async (address) =>
-        stack.use(await GrpcClient.open(address, ETCD_API))),
+      members: await Array.fromAsync(
+        store.addresses,
+        async (address) => stack.use(await GrpcClient.open(address, ETCD_API)),
+      ),
     }))
   );
   let survivor = members[0]!;

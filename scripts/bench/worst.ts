@@ -139,9 +139,10 @@ async function waitsDuring(
       "own ms": longestMs(own),
       "other database ms": longestMs(ofOther.filter(isDuring)),
       "other tenant ms": longestMs(ofTenant.filter(isDuring)),
-      "failed": [...ofOther, ...ofTenant].filter((call) =>
-        call.hasFailed && isDuring(call)
-      ).length,
+      "failed":
+        [...ofOther, ...ofTenant].filter((call) =>
+          call.hasFailed && isDuring(call)
+        ).length,
     };
   });
 }

@@ -160,11 +160,10 @@ export const TARGETS: readonly Target[] = [
     name: "etcd_snapshot",
     files: ["etcd_snapshot.proto"],
     side: "server",
-    scalars: [["bytes", /\.(?!value$)/, "latin1"], [
-      "int64",
-      /\.lease$/,
-      "bigint",
-    ]],
+    scalars: [
+      ["bytes", /\.(?!value$)/, "latin1"],
+      ["int64", /\.lease$/, "bigint"],
+    ],
   },
   { name: "reflection", files: ["reflection.proto"], side: "server" },
   {

@@ -139,11 +139,10 @@ function readRange(
     ...options,
     allowStale: request.serializable,
     layout: (at, ranges) =>
-      rangeLayout({ operation, at }, {
-        ranges,
-        header: context.header(),
-        isStream,
-      }),
+      rangeLayout(
+        { operation, at },
+        { ranges, header: context.header(), isStream },
+      ),
   });
 }
 

@@ -39,10 +39,10 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
     if (TTL * SECOND_MS > LIMITS.leaseTtlMsMax) {
       // The request won't reach `service.write`, which checks permissions. So check here that the
       // caller may use the database.
-      await service.admit({ type: "inspect" }, {
-        ...options,
-        allowStale: true,
-      });
+      await service.admit(
+        { type: "inspect" },
+        { ...options, allowStale: true },
+      );
       // As in etcd, an alarm is reported before a TTL that is too large.
       const hasAlarm = admin.catalogue.alarms().length > 0;
       throw new EtcdError(hasAlarm ? "noSpace" : "leaseTtlTooLarge");
@@ -155,10 +155,10 @@ function leaseResponse({ lease, ttlMs, remainingMs }: LeaseInfo) {
 function nullIfMissing(service: KeyValueService, options: CallOptions) {
   return async (error: unknown) => {
     if (hasCode(error, "LEASE_INVALID")) {
-      await service.admit({ type: "inspect" }, {
-        ...options,
-        allowStale: true,
-      });
+      await service.admit(
+        { type: "inspect" },
+        { ...options, allowStale: true },
+      );
     } else if (!hasCode(error, "LEASE_NOT_FOUND")) throw error;
     return null;
   };

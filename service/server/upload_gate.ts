@@ -80,10 +80,13 @@ export class UploadGate {
     this.#options = options;
     const own = uploadBytes.child(LIMITS.connectionUploadBytesMax);
     const proxied = proxiedUploadBytes.child(LIMITS.connectionUploadBytesMax);
-    this.uploads = new Uploads({ own, proxied }, {
-      slots: wideConnections,
-      resize: (bytes) => this.#http2?.setInitialWindow(bytes),
-    });
+    this.uploads = new Uploads(
+      { own, proxied },
+      {
+        slots: wideConnections,
+        resize: (bytes) => this.#http2?.setInitialWindow(bytes),
+      },
+    );
   }
 
   /** True while an HTTP/1.1 request waits for memory. The connection must parse no input then. */

@@ -133,7 +133,7 @@ export class DoubtTracking {
     const old = record && decodeMark(mvcc.valueAt(record.position));
     const isNewer = old === undefined ||
       (Number(mark.isProved ?? false) - Number(old.isProved ?? false) ||
-          mark.upgrades - old.upgrades || mark.revision - old.revision) > 0;
+        mark.upgrades - old.upgrades || mark.revision - old.revision) > 0;
     if (isNewer) writer.put(key, encode(writeCheckMark, mark), revision);
   }
 

@@ -358,7 +358,7 @@ export class IndexLifecycle implements IndexWork {
     if (stored === undefined) return !this.#definitions.inherited(index);
     return stored.culprits.some((key) =>
       (this.#store.expired.findAlive(key)?.modRevision ?? Infinity) >
-        stored.builtRevision
+      stored.builtRevision
     );
   }
 

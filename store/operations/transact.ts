@@ -232,9 +232,11 @@ function checkBranches(
         max: left,
         depth: depth + 1,
       });
-    } else {definitionOf(operation).check(operation, {
+    } else {
+      definitionOf(operation).check(operation, {
         transactionOperationsMax: left,
-      });}
+      });
+    }
   }
   return total;
 }

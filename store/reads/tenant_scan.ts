@@ -122,10 +122,10 @@ class TenantWalk {
 
   #search(start: Key) {
     const view = this.#view;
-    const { metas, rest, visited } = view.scan({ start, end: null }, {
-      at: view.point,
-      keysMax: KEYS_PER_SEARCH,
-    });
+    const { metas, rest, visited } = view.scan(
+      { start, end: null },
+      { at: view.point, keysMax: KEYS_PER_SEARCH },
+    );
     this.visited += visited;
     return { metas: [...metas], rest };
   }

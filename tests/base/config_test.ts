@@ -93,10 +93,11 @@ Deno.test("config: a node may be in a zone", () => {
 
 Deno.test("config: hosts may be names and IPv6 addresses in brackets", () => {
   const config = parse({
-    nodes: [{ id: "a", address: "db-1.example.org:1" }, {
-      id: "b",
-      address: "[fe80::1]:65535",
-    }, { id: "c", address: "localhost:7" }],
+    nodes: [
+      { id: "a", address: "db-1.example.org:1" },
+      { id: "b", address: "[fe80::1]:65535" },
+      { id: "c", address: "localhost:7" },
+    ],
   });
   assertEquals(config.nodes.map((node) => [node.host, node.port]), [
     ["db-1.example.org", 1],
@@ -268,10 +269,12 @@ Deno.test("config: duplicate ids and addresses are refused", () => {
     { nodes: [{ id: "a", address: "h:1" }, { id: "a", address: "h:2" }] },
     'nodes[1].id: "a" is already used by nodes[0].id',
   ]]);
-  const pairs = [["h:1", "h:1"], ["h:1", "H:01"], [
-    "localhost:1",
-    "127.0.0.1:1",
-  ], ["127.0.0.1:1", "[::1]:1"]];
+  const pairs = [
+    ["h:1", "h:1"],
+    ["h:1", "H:01"],
+    ["localhost:1", "127.0.0.1:1"],
+    ["127.0.0.1:1", "[::1]:1"],
+  ];
   for (const [a, b] of pairs) {
     assertLines([[
       { nodes: [{ id: "a", address: a }, { id: "b", address: b }] },

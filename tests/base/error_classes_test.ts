@@ -48,10 +48,10 @@ needs(
       DkvError,
       OutcomeUnknownError,
     ]);
-    const invalid = new copy.InvalidValueError({ key: "a" }, {
-      problem: "is wrong",
-      issues: [],
-    });
+    const invalid = new copy.InvalidValueError(
+      { key: "a" },
+      { problem: "is wrong", issues: [] },
+    );
     assertEquals(classesOf(invalid), [DkvError, InvalidValueError]);
     assertEquals(classesOf(new copy.RetryAfterError(5)), [RetryAfterError]);
     const named = Object.assign(new Error(), { name: "DkvError" });

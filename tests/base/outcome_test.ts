@@ -23,10 +23,11 @@ Deno.test("outcome: an error with an unknown outcome doesn't say that nothing wa
     ];
     for (const error of errors) {
       const { message } = error;
-      assertEquals([message.includes(reason), /nothing was/i.test(message)], [
-        true,
-        false,
-      ], message);
+      assertEquals(
+        [message.includes(reason), /nothing was/i.test(message)],
+        [true, false],
+        message,
+      );
       assertEquals((withCaller(error) as Error).message, message);
     }
   }

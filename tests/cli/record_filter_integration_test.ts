@@ -52,9 +52,12 @@ clusterTest(
     await dkv.exits(`${pears} --each lines`, 4, /--filter/);
     await dkv.prints(`${pears} --each lines --filter lines.sku=pear`, "3\n");
     const { out, err } = await dkv.run("count order/ --filter amount>9");
-    assertEquals([out, err], [
-      "0\n",
-      'dkv: The filter compares "amount" with a number, but the scan met only texts there\n',
-    ]);
+    assertEquals(
+      [out, err],
+      [
+        "0\n",
+        'dkv: The filter compares "amount" with a number, but the scan met only texts there\n',
+      ],
+    );
   },
 );

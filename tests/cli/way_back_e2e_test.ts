@@ -36,10 +36,10 @@ clusterTest(
   "way back: the printed lines bring back the keys",
   {},
   async (cluster) => {
-    const kinds = [[{ name: "plain" }, HOUR_MS], [
-      { name: "wide", shards: 2 },
-      -HOUR_MS,
-    ]] as const;
+    const kinds = [
+      [{ name: "plain" }, HOUR_MS],
+      [{ name: "wide", shards: 2 }, -HOUR_MS],
+    ] as const;
     for (const [kind, leadMs] of kinds) {
       const database = await createDatabase(cluster, kind);
       await using kv = await database.connect();

@@ -117,13 +117,14 @@ clientSteps("history", {
           diff.list(),
           ({ key, mayRevert }) => [key, mayRevert],
         ),
-        [["again", false], ["expired", false], ["leased", false], [
-          "moved",
-          true,
-        ], [
-          "short",
-          true,
-        ], ["updated", true]],
+        [
+          ["again", false],
+          ["expired", false],
+          ["leased", false],
+          ["moved", true],
+          ["short", true],
+          ["updated", true],
+        ],
       );
       assertEquals(await diff.revert(), {
         ...NOTHING,
@@ -235,11 +236,10 @@ clientSteps("history", {
         await Promise.all(keys.slice(150).map((key) => kv.put(key, "5")));
         const { reverted, recreated } = await new History(kv)
           .revert({ prefix: "many", since, deletedOnly: true });
-        assertEquals([reverted, recreated?.count, recreated?.keys.length], [
-          150,
-          350,
-          100,
-        ]);
+        assertEquals(
+          [reverted, recreated?.count, recreated?.keys.length],
+          [150, 350, 100],
+        );
       },
     ),
 
@@ -258,10 +258,7 @@ clientSteps("history", {
         since,
         deletedOnly: true,
       });
-      assertEquals([
-        reverted,
-        refused.map(({ key }) => key),
-      ], [1, ["bob/1"]]);
+      assertEquals([reverted, refused.map(({ key }) => key)], [1, ["bob/1"]]);
       assertEquals((await kv.get("bob/2"))?.text(), '{"email":"newer"}');
       await kv.indexes.drop({ prefix: "bob/", name: "email" });
     },
@@ -410,10 +407,12 @@ clientSteps("history", {
       () => history.undo({ key: "a", revision: 0 }),
       TypeError,
     );
-    const wrong = [{ since: 1 }, { key: "a" }, { key: undefined, since: 1 }, {
-      key: "a",
-      since: new Date(NaN),
-    }];
+    const wrong = [
+      { since: 1 },
+      { key: "a" },
+      { key: undefined, since: 1 },
+      { key: "a", since: new Date(NaN) },
+    ];
     for (const options of wrong) {
       await assertRejects(() => history.revert(options as never), TypeError);
     }

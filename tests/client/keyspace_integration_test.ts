@@ -442,10 +442,10 @@ clientSteps("keyspace", {
       assertEquals(await kv.expire("a", null), true);
       assertEquals(await left("a"), Infinity);
       assertEquals((await kv.get("a"))?.text(), "1");
-      assertEquals([await kv.expire("none", 5), await left("none")], [
-        false,
-        null,
-      ]);
+      assertEquals(
+        [await kv.expire("none", 5), await left("none")],
+        [false, null],
+      );
 
       assertEquals(await kv.increment("n", { by: 5, ttlMs: 60_000 }), 5);
       assertEquals(await kv.increment("n", { ttlMs: 600_000 }), 6);

@@ -66,10 +66,10 @@ clientSteps("large requests", {
     const file = cluster.path("export.jsonl");
     await runOn(cluster, "export", "--file", file);
     for (
-      const command of [["revert", "photo", `--revision=${revision}`], [
-        "import",
-        file,
-      ]]
+      const command of [
+        ["revert", "photo", `--revision=${revision}`],
+        ["import", file],
+      ]
     ) {
       await kv.put("photo", "lost");
       const { code, err } = await runOn(cluster, ...command, "--timeout=60s");
@@ -100,12 +100,10 @@ clientSteps("large requests", {
     await listener.stop();
     const file = cluster.path("jobs.backup");
     for (
-      const command of [["backup", file], [
-        "restore",
-        file,
-        "--database=default",
-        "--as=copy",
-      ]]
+      const command of [
+        ["backup", file],
+        ["restore", file, "--database=default", "--as=copy"],
+      ]
     ) {
       const { code, err } = await runOn(cluster, ...command, "--timeout=60s");
       assertEquals(code, 0, err);

@@ -24,11 +24,10 @@ clientSteps("rename", {
       await kv.put("new", "replaced");
       const { revision, version } = await kv.rename("old", "new");
       const entry = await kv.get("new");
-      assertEquals([entry?.text(), entry?.modRevision, version], [
-        large,
-        revision,
-        2,
-      ]);
+      assertEquals(
+        [entry?.text(), entry?.modRevision, version],
+        [large, revision, 2],
+      );
       assert(
         (await kv.ttl("new"))! > 60_000 && (await kv.ttl("new"))! <= 3_600_000,
       );

@@ -287,9 +287,12 @@ clientSteps("single arguments", {
     await records.put(BYSTANDER, RECORD);
     const filters = (
       json: unknown,
-    ) => [{ equals: json }, { anyOf: [json] }, { anyOf: json }, {
-      equals: [json],
-    }];
+    ) => [
+      { equals: json },
+      { anyOf: [json] },
+      { anyOf: json },
+      { equals: [json] },
+    ];
     const staysAlone = fc.property(
       fc.jsonValue(),
       async (json: unknown) => {

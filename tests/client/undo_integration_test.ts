@@ -156,10 +156,10 @@ clientSteps("undo", {
       assertEquals(await kv.count({ prefix }), 0);
     }
     const part = await history.undo({ prefix: "many/a/", revision: deleted });
-    assertEquals([part.reverted, await kv.count({ prefix: "many/" })], [
-      10_000,
-      10_000,
-    ]);
+    assertEquals(
+      [part.reverted, await kv.count({ prefix: "many/" })],
+      [10_000, 10_000],
+    );
   },
 
   async "gets no revision from a write that creates no version"(kv) {

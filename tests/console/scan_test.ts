@@ -80,10 +80,10 @@ Deno.test("scan: it sees each key once, through quotas, stops and failures withi
 Deno.test("scan: its matches are bounded in number and in bytes", async () => {
   const small = { valueOf: () => Uint8Array.of(1) };
   for (
-    const [keys, state] of [[MATCHES_MAX, "done"], [
-      MATCHES_MAX + 1,
-      "full",
-    ]] as const
+    const [keys, state] of [
+      [MATCHES_MAX, "done"],
+      [MATCHES_MAX + 1, "full"],
+    ] as const
   ) {
     const scan = scanOf(keys, small);
     await scan.run();

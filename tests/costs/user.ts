@@ -244,10 +244,11 @@ export class User implements AsyncDisposable {
     const { etcd } = this.#connections;
     const metadata = await this.call<{ token: string }>("Users.LogIn", ROOT);
     const revision = (await this.root.status()).revision;
-    await etcd.unary("KV.Compact", { revision, physical: true }, {
-      metadata: { token: metadata.token },
-      timeoutMs,
-    });
+    await etcd.unary(
+      "KV.Compact",
+      { revision, physical: true },
+      { metadata: { token: metadata.token }, timeoutMs },
+    );
     await eventually("writes have room", () => this.revision());
   }
 

@@ -130,10 +130,11 @@ async function write(
   await Promise.all(Array.from({ length: parallel }, async (_, at) => {
     for (let i = 0; i < count; i++) {
       const key = bytes(`${id}/${at}/${i}`);
-      await rpc.call("KeyValue.Put", { key, value }, {
-        timeoutMs,
-        metadata: { "dkv-database": database },
-      })
+      await rpc.call(
+        "KeyValue.Put",
+        { key, value },
+        { timeoutMs, metadata: { "dkv-database": database } },
+      )
         .catch(() => {});
     }
   }));
@@ -922,9 +923,12 @@ programTest(
       id: "a",
       databases: [database],
     });
-    await cluster.call("node1", "KeyValue.Restore", { step }, {
-      timeoutMs: 30_000,
-    });
+    await cluster.call(
+      "node1",
+      "KeyValue.Restore",
+      { step },
+      { timeoutMs: 30_000 },
+    );
     await assertFiresWith(
       cluster,
       "dkv_database_restoring",

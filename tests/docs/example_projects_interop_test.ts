@@ -141,10 +141,10 @@ async function testSecondShop(example: Example, kv: Client): Promise<void> {
   );
   await send("DELETE", "/shop");
   const late = await example.fetch("/orders/fig", { method: "POST", headers });
-  assertEquals([late.status, await late.text()], [
-    410,
-    "This shop has closed\n",
-  ]);
+  assertEquals(
+    [late.status, await late.text()],
+    [410, "This shop has closed\n"],
+  );
   assertEquals(await kv.count({ prefix: "shop-globex/" }), 0);
 }
 

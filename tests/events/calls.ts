@@ -73,8 +73,10 @@ export const CALLS: Record<string, Open> = {
 
   "etcd Watch over the gateway": (scene) =>
     watchInEtcd(scene, (request) => {
-      const abort = scene.stack.adopt(new AbortController(), (one) =>
-        one.abort());
+      const abort = scene.stack.adopt(
+        new AbortController(),
+        (one) => one.abort(),
+      );
       const { token = "", ...others } = scene.metadata();
       const headers = { ...others, authorization: token };
       const outcomes = new GatewayClient(`http://${scene.address}`, { headers })
@@ -96,9 +98,11 @@ export const CALLS: Record<string, Open> = {
   async "etcd LeaseKeepAlive"(scene) {
     const { name, etcd, metadata } = scene;
     const ID = await grant(scene);
-    await etcd.unary("KV.Put", { key: bytes(name), lease: ID }, {
-      metadata: metadata(),
-    });
+    await etcd.unary(
+      "KV.Put",
+      { key: bytes(name), lease: ID },
+      { metadata: metadata() },
+    );
     const open = () =>
       new Duplex(etcd.duplex<Wire>("Lease.LeaseKeepAlive", metadata()));
     const renew = async (stream: Duplex<Wire>) => {
@@ -227,9 +231,11 @@ export const CALLS: Record<string, Open> = {
 export async function grant(
   { etcd, metadata }: Pick<Scene, "etcd" | "metadata">,
 ): Promise<string> {
-  return (await etcd.unary<Wire>("Lease.LeaseGrant", { TTL: LONG_MS / 1000 }, {
-    metadata: metadata(),
-  })).ID;
+  return (await etcd.unary<Wire>(
+    "Lease.LeaseGrant",
+    { TTL: LONG_MS / 1000 },
+    { metadata: metadata() },
+  )).ID;
 }
 
 /** Waits until the queue of a lock has this length. */

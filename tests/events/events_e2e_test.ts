@@ -342,9 +342,11 @@ clusterTest(
     const abort = new AbortController();
     const wait = async (name: string) => {
       const holder = await holdInEtcd(root, name);
-      etcd.unary("Lock.Lock", { name: bytes(name), lease }, {
-        signal: abort.signal,
-      }).catch(() => {});
+      etcd.unary(
+        "Lock.Lock",
+        { name: bytes(name), lease },
+        { signal: abort.signal },
+      ).catch(() => {});
       await queued({ root, name }, 2);
       return holder;
     };
@@ -358,9 +360,11 @@ clusterTest(
     await eventually(
       "a read that requires a leader fails",
       () =>
-        etcd.unary("KV.Range", { key: bytes("k"), serializable: true }, {
-          metadata: { hasleader: "true" },
-        })
+        etcd.unary(
+          "KV.Range",
+          { key: bytes("k"), serializable: true },
+          { metadata: { hasleader: "true" } },
+        )
           .then(
             () => false,
             ({ details }) => details === "etcdserver: no leader",
@@ -375,10 +379,11 @@ clusterTest(
       assertEquals(details, "etcdserver: no leader");
     }
     // etcd's client logs in whenever it resumes a watch, and gives the watch up if that fails.
-    const login = etcd.unary("Auth.Authenticate", { name: "root", password }, {
-      metadata: { hasleader: "true" },
-      timeoutMs: LONG_MS,
-    });
+    const login = etcd.unary(
+      "Auth.Authenticate",
+      { name: "root", password },
+      { metadata: { hasleader: "true" }, timeoutMs: LONG_MS },
+    );
     await assertRejects(() => login, Error, "authentication is not enabled");
     const statusOf = async (path: string) =>
       (await cluster.page(cutOff, path)).status;

@@ -139,10 +139,12 @@ async function repeat(site: DrillSite, drill: Drill): Promise<void> {
   if (code === 0) return assertMatch(output, drill.prints ?? /(?:)/);
   const [, line] = output.match(/finish with: (dkv .*) \(\w+\)$/m) ?? [];
   if (line !== undefined) await site.succeeds({ line });
-  else {assert(
+  else {
+    assert(
       drill.again?.test(output),
       `The repetition has failed: ${output}`,
-    );}
+    );
+  }
 }
 
 async function perform(

@@ -23,10 +23,11 @@ import {
 } from "./cluster.ts";
 
 /** Each is also the name of its database. */
-export const KINDS = [{ name: "default" }, { name: "plain" }, {
-  name: "sharded",
-  shards: 3,
-}] as const;
+export const KINDS = [
+  { name: "default" },
+  { name: "plain" },
+  { name: "sharded", shards: 3 },
+] as const;
 
 /** Long enough for an election on a busy machine. */
 const TIMEOUT_MS = 20_000;

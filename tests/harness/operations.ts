@@ -84,9 +84,12 @@ export async function fill({ addresses, tls }: TestCluster): Promise<void> {
   await root.databases.create("events", { shards: 2 });
   const users = new Users(root);
   await users.addRole("orders");
-  await users.grantPermission("orders", "readWrite", { prefix: "" }, {
-    database: "orders",
-  });
+  await users.grantPermission(
+    "orders",
+    "readWrite",
+    { prefix: "" },
+    { database: "orders" },
+  );
   await users.add(ANN.user, ANN.password);
   await users.grantRole(ANN.user, "orders");
   for (const database of ["default", "orders", "events"]) {

@@ -76,10 +76,11 @@ needs(
     project.write(".npmrc", "allow-git=root");
 
     for (
-      const [manager, url] of [["bun", http], ["pnpm", file], [
-        "npm",
-        file,
-      ]] as const
+      const [manager, url] of [
+        ["bun", http],
+        ["pnpm", file],
+        ["npm", file],
+      ] as const
     ) {
       await t.step(manager, async () => {
         await run("rm -rf node_modules *lock* pnpm-*; echo {} >package.json");

@@ -272,10 +272,10 @@ async function checkOldNode(project: PackedProject): Promise<void> {
     ["--require=./old.cjs", "node_modules/dkv/bin/dkv.js", "version"],
     { command: "node", cwd: project.path },
   );
-  assertEquals([code, stderr], [
-    1,
-    "dkv: This is Node 22.1.0, but dkv needs Node 26 or later\n",
-  ]);
+  assertEquals(
+    [code, stderr],
+    [1, "dkv: This is Node 22.1.0, but dkv needs Node 26 or later\n"],
+  );
 }
 
 /** Node prints an uncaught error with the name of its class, and with its advice. */
@@ -302,10 +302,10 @@ async function checkNode({ path: cwd }: PackedProject): Promise<void> {
   const [address = ""] = freeAddresses(1);
   const node = ["node", "--id=n", `--nodes=n=${address}`, "--data=single"];
   for (
-    const [command = "", ...words] of [["npx", "--no-install", "dkv"], [
-      "node",
-      "node_modules/dkv/bin/dkv.js",
-    ]]
+    const [command = "", ...words] of [
+      ["npx", "--no-install", "dkv"],
+      ["node", "node_modules/dkv/bin/dkv.js"],
+    ]
   ) {
     const wrapper = new Subprocess(command, {
       args: [...words, ...node],

@@ -67,11 +67,10 @@ Deno.test("Progress ignores a rejection that arrives after a later acknowledgeme
   progress.sent(7, { bytes: 10, commit: 4 });
   progress.acknowledged(7);
   assertIgnoresRejection(progress);
-  assertEquals([progress.state, progress.match, progress.next], [
-    "replicate",
-    7,
-    8,
-  ]);
+  assertEquals(
+    [progress.state, progress.match, progress.next],
+    ["replicate", 7, 8],
+  );
   const probe = probing(9);
   probe.sent(9, { bytes: 10, commit: 4 });
   assertIgnoresRejection(probe); // Not the probe that is in progress.

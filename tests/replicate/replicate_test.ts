@@ -83,11 +83,10 @@ Deno.test("a pre-vote request changes nothing, in any role", () => {
     assert(!typesOf(effects).includes("persist"));
     assert(!typesOf(effects).includes("role"));
     const { replica } = host;
-    assertEquals([replica.role, replica.term, replica.leader], [
-      role,
-      term,
-      leader,
-    ]);
+    assertEquals(
+      [replica.role, replica.term, replica.leader],
+      [role, term, leader],
+    );
   }
 });
 

@@ -159,9 +159,11 @@ class Script {
       case "delayed":
         this.#isBrief = true;
         for (let i = 0; i < Number(rest[0]); i += 1) {
-          cluster.turn(id, { type: "delayed", member: second }, {
-            type: "tick",
-          });
+          cluster.turn(
+            id,
+            { type: "delayed", member: second },
+            { type: "tick" },
+          );
         }
         this.#isBrief = false;
         return;

@@ -80,11 +80,10 @@ Deno.test("admin_service: the reason for giving up a split goes away after an ho
   });
   const change = (change: CatalogueChange) =>
     new Promise((settle) =>
-      group.requests.propose({ type: "changeCatalogue", change }, {
-        ...CALL,
-        writeId: null,
-        settle,
-      })
+      group.requests.propose(
+        { type: "changeCatalogue", change },
+        { ...CALL, writeId: null, settle },
+      )
     );
   await admin.members({ ...CALL, allowStale: false });
   await change({

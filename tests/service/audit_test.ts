@@ -32,9 +32,11 @@ Deno.test("audit: the flood of one client hides no other client, and is counted"
   }
   assertEquals(lines.splice(0).length, 60);
   for (
-    const other of [{ user: "bob" }, { from: "10.0.0.2:1" }, {
-      database: "shop",
-    }]
+    const other of [
+      { user: "bob" },
+      { from: "10.0.0.2:1" },
+      { database: "shop" },
+    ]
   ) audit.record({ ...EVENT, ...other });
   assertEquals(lines.splice(0).length, 3);
   audit.flush();
@@ -64,10 +66,10 @@ Deno.test("audit: a flood from many addresses is bounded, and hides no other kin
   assertEquals(lines.splice(0).length, 2);
   audit.flush();
   const counts = lines.map((line) => Number(line.split(" ")[1]));
-  assertEquals([counts.length, counts.reduce((a, b) => a + b)], [
-    101,
-    10_000 - 305,
-  ]);
+  assertEquals(
+    [counts.length, counts.reduce((a, b) => a + b)],
+    [101, 10_000 - 305],
+  );
 });
 
 Deno.test("audit: a name can forge neither a line nor a field", () => {

@@ -27,11 +27,10 @@ Deno.test("backup service: a node reads its own replica, unless that replica is 
     quota: UNLIMITED,
   };
   await new Promise((settle) =>
-    group.requests.propose({ type: "changeCatalogue", change }, {
-      ...CALL,
-      writeId: null,
-      settle,
-    })
+    group.requests.propose(
+      { type: "changeCatalogue", change },
+      { ...CALL, writeId: null, settle },
+    )
   );
   const sourceOfShop = async (behind: string[]) => {
     const sources: string[] = [];

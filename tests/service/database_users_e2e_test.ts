@@ -206,9 +206,12 @@ clusterTest(
     await using _root = root;
     await root.databases.delete("orders");
     await root.databases.create("orders", { shards: 2 });
-    await users.grantPermission("r", "readWrite", { prefix: "" }, {
-      database: "orders",
-    });
+    await users.grantPermission(
+      "r",
+      "readWrite",
+      { prefix: "" },
+      { database: "orders" },
+    );
     await using ann = await connect(cluster.addresses, login);
     await Promise.all([..."abcdef"].map((key) => ann.put(key, "")));
     assertEquals([await ann.count(), await root.count()], [6, 0]);
@@ -267,9 +270,9 @@ clusterTest(
     assertEquals([code, err.includes("can recur")], [0, true], err);
     const { out } = await runDkv(["export", "a"], { env });
     const [head = "", record] = out.split("\n");
-    assertEquals([JSON.parse(head).revision, record], [
-      2,
-      input.split("\n")[1],
-    ]);
+    assertEquals(
+      [JSON.parse(head).revision, record],
+      [2, input.split("\n")[1]],
+    );
   },
 );

@@ -42,9 +42,12 @@ async function valueAt(cluster: TestCluster, id: string, database: string) {
   const { entry } = await eventually(
     `${id} serves ${database}`,
     () =>
-      cluster.call<Response>(id, "KeyValue.Get", { key: bytes("a") }, {
-        database,
-      }),
+      cluster.call<Response>(
+        id,
+        "KeyValue.Get",
+        { key: bytes("a") },
+        { database },
+      ),
   );
   return entry && new TextDecoder().decode(entry.value);
 }

@@ -77,10 +77,12 @@ async function randomWrites(kv: Client, random: Random): Promise<State[]> {
     for (const key of keys) {
       if (state.delete(key) && random.below(2) === 0) {
         write.delete(fromLatin1(key));
-      } else {write.put(
+      } else {
+        write.put(
           fromLatin1(key),
           state.set(key, "v".repeat(random.below(3))).get(key)!,
-        );}
+        );
+      }
     }
     const { revision } = await write.commit();
     if (revision !== undefined) states[revision] = state;
@@ -304,10 +306,10 @@ clusterTest(
     );
     assertEquals(await kv.tryLock("job"), null);
     assertEquals(keys, ["held", "large1", "large2", "later", "session"]);
-    assertEquals([
-      (await kv.get("later"))?.text(),
-      (await kv.get("session"))?.lease,
-    ], ["newer", lease]);
+    assertEquals(
+      [(await kv.get("later"))?.text(), (await kv.get("session"))?.lease],
+      ["newer", lease],
+    );
   },
 );
 
@@ -401,10 +403,10 @@ async function checkTimesAroundJumps(
   const before = await write();
   await write();
   for (
-    const [away, back] of [["SIGUSR2", "SIGWINCH"], [
-      "SIGWINCH",
-      "SIGUSR2",
-    ]] as const
+    const [away, back] of [
+      ["SIGUSR2", "SIGWINCH"],
+      ["SIGWINCH", "SIGUSR2"],
+    ] as const
   ) {
     await jump(away);
     const during = await write();
@@ -423,10 +425,10 @@ async function checkTimesAroundJumps(
     await jump(back);
     const after = await write();
     await write();
-    assertEquals([await locate(before), await locate(after)], [
-      before.revision,
-      after.revision,
-    ]);
+    assertEquals(
+      [await locate(before), await locate(after)],
+      [before.revision, after.revision],
+    );
     assertLess(0, await densitySince(kv, before.timeMs));
   }
 }

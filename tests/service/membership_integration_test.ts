@@ -136,11 +136,10 @@ async function add(
   const { member } = await client.call("Cluster.MemberAdd", {
     peerURLs,
   }) as unknown as { member: Member };
-  assertEquals([member.name, member.peerURLs, member.clientURLs], [
-    "",
-    peerURLs,
-    [],
-  ]);
+  assertEquals(
+    [member.name, member.peerURLs, member.clientURLs],
+    ["", peerURLs, []],
+  );
   await assertRefused(
     () => client.call("Cluster.MemberAdd", { peerURLs }),
     /etcdserver: Peer URLs already exists/,

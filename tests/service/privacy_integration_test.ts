@@ -46,9 +46,12 @@ clusterTest(
     await admin.databases.setQuota("default", { keys: 3 });
     await users.addRole("app");
     await users.grantPermission("app", "readWrite", { prefix: "app/" });
-    await users.grantPermission("app", "read", { prefix: "" }, {
-      database: "shop",
-    });
+    await users.grantPermission(
+      "app",
+      "read",
+      { prefix: "" },
+      { database: "shop" },
+    );
     await users.add("app", password);
     await users.grantRole("app", "app");
     await enableAuthentication(users);

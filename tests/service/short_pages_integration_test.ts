@@ -50,10 +50,10 @@ async function checkLibrary(kv: Client): Promise<void> {
   const { entries, cursor } = await kv.page({ prefix, limit });
   assertEquals(entries.map(keyOf), FIRST_KEYS);
   const last = await kv.page({ prefix, limit, cursor });
-  assertEquals([last.entries.map(keyOf), last.cursor], [
-    KEYS.slice(limit),
-    null,
-  ]);
+  assertEquals(
+    [last.entries.map(keyOf), last.cursor],
+    [KEYS.slice(limit), null],
+  );
   const listed = await kv.transaction((tx) =>
     Array.fromAsync(tx.list({ prefix, limit }), keyOf)
   );

@@ -48,9 +48,12 @@ const PATHS: Record<string, Path> = {
     async run({ cluster, database }) {
       const key = bytes("a");
       for (const id of cluster.ids) {
-        await cluster.call(id, "KeyValue.Put", { key, value: bytes(VALUE) }, {
-          database,
-        });
+        await cluster.call(
+          id,
+          "KeyValue.Put",
+          { key, value: bytes(VALUE) },
+          { database },
+        );
         await cluster.call(id, "KeyValue.Get", { key }, { database });
       }
     },
@@ -68,11 +71,10 @@ const PATHS: Record<string, Path> = {
     async run({ kv }) {
       await kv.put("a", VALUE);
       await new LowLevel(kv).transact({
-        then: [{ type: "get", key: "a" }, {
-          type: "put",
-          key: "b",
-          value: VALUE,
-        }],
+        then: [
+          { type: "get", key: "a" },
+          { type: "put", key: "b", value: VALUE },
+        ],
       });
     },
   },

@@ -109,11 +109,10 @@ Deno.test("top: one large transfer is found among a million small ones, in each 
       sampler,
       sort,
     );
-    assertEquals([key?.key, prefix?.key, client?.user], [
-      "large/read",
-      "large/",
-      "report",
-    ]);
+    assertEquals(
+      [key?.key, prefix?.key, client?.user],
+      ["large/read", "large/", "report"],
+    );
     assertEquals(client?.readBytes, 50e6);
   }
   const [writer] = topOf(sampler, "written").clients;

@@ -111,13 +111,16 @@ export class Administrator {
     this.#host.clock.after(2 * TIMEOUT_MS, () => finish(null));
     replica.whenAvailable((group) => {
       try {
-        group.requests.propose({ type: "changeUsers", change }, {
-          caller: TRUSTED,
-          writeId,
-          timeoutMs: TIMEOUT_MS,
-          settle: (outcome) =>
-            finish(outcome instanceof Error ? null : outcome),
-        });
+        group.requests.propose(
+          { type: "changeUsers", change },
+          {
+            caller: TRUSTED,
+            writeId,
+            timeoutMs: TIMEOUT_MS,
+            settle: (outcome) =>
+              finish(outcome instanceof Error ? null : outcome),
+          },
+        );
       } catch (error) {
         if (!(error instanceof DkvError)) throw error;
         finish(null);

@@ -201,7 +201,8 @@ export class Client {
     const key = `k${random.below(this.#plan.keys)}.${
       // Change the keys over time: checking linearizability is fast only with few operations per
       // key.
-      Math.floor(this.#host.clock.nowMs / 10_000)}`;
+      Math.floor(this.#host.clock.nowMs / 10_000)
+    }`;
     switch (random.below(16)) {
       case 0:
       case 1:
@@ -212,9 +213,10 @@ export class Client {
       case 5:
         return this.#read(only(key), { isLinearizable: true });
       case 6:
-        return this.#read({ start: "", end: null }, {
-          isLinearizable: random.chance(500),
-        });
+        return this.#read(
+          { start: "", end: null },
+          { isLinearizable: random.chance(500) },
+        );
       case 7:
         return this.#read(only(key), { isLinearizable: false, past: true });
       case 8: // The range also has the key that only transactions write.

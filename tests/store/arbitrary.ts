@@ -154,12 +154,15 @@ export function userChanges(
   some: fc.Arbitrary<string>,
 ): fc.Arbitrary<UserChange> {
   return fc.oneof(
-    fc.record({
-      type: fc.constant("addUser" as const),
-      user: some,
-      password: latin1(20),
-      database,
-    }, { requiredKeys: ["type", "user", "password"] }),
+    fc.record(
+      {
+        type: fc.constant("addUser" as const),
+        user: some,
+        password: latin1(20),
+        database,
+      },
+      { requiredKeys: ["type", "user", "password"] },
+    ),
     fc.record({
       type: fc.constant("setPassword" as const),
       user: some,
@@ -188,18 +191,24 @@ export function userChanges(
     fc.record({
       type: fc.constant("grantPermission" as const),
       role: some,
-      permission: fc.record({
-        access: fc.constantFrom("read", "write", "readWrite"),
+      permission: fc.record(
+        {
+          access: fc.constantFrom("read", "write", "readWrite"),
+          ...rangeOfKeys,
+          database,
+        },
+        { requiredKeys: ["access", "key", "rangeEnd"] },
+      ),
+    }),
+    fc.record(
+      {
+        type: fc.constant("revokePermission" as const),
+        role: some,
         ...rangeOfKeys,
         database,
-      }, { requiredKeys: ["access", "key", "rangeEnd"] }),
-    }),
-    fc.record({
-      type: fc.constant("revokePermission" as const),
-      role: some,
-      ...rangeOfKeys,
-      database,
-    }, { requiredKeys: ["type", "role", "key", "rangeEnd"] }),
+      },
+      { requiredKeys: ["type", "role", "key", "rangeEnd"] },
+    ),
   );
 }
 

@@ -67,12 +67,15 @@ const UNIVERSE = ["", "\0", "a", "b"].flatMap((first) =>
 );
 const bound = fc.constantFrom("", "a", "b", "aa", "ab", "ba", "bb");
 const permission = (bound: fc.Arbitrary<string>): fc.Arbitrary<Permission> =>
-  fc.record({
-    access: fc.constantFrom("read", "write", "readWrite"),
-    key: bound,
-    rangeEnd: fc.oneof(bound, fc.constantFrom("", "\0")),
-    database: fc.constant("orders"),
-  }, { requiredKeys: ["access", "key", "rangeEnd"] });
+  fc.record(
+    {
+      access: fc.constantFrom("read", "write", "readWrite"),
+      key: bound,
+      rangeEnd: fc.oneof(bound, fc.constantFrom("", "\0")),
+      database: fc.constant("orders"),
+    },
+    { requiredKeys: ["access", "key", "rangeEnd"] },
+  );
 
 Deno.test("privileges: cover a range exactly if each of its keys is granted", async () => {
   await fc.assert(
@@ -410,10 +413,10 @@ Deno.test("authorization: the check of a lease looks at one key per permitted ra
     }
   }
   let looks = 0;
-  const ranges = new Proxy([{ start: "a", end: "b" }, {
-    start: "c",
-    end: null,
-  }], {
+  const ranges = new Proxy([
+    { start: "a", end: "b" },
+    { start: "c", end: null },
+  ], {
     get: (target, name) => (looks++, Reflect.get(target, name)),
   });
   assert(leases.isWithin(1n, ranges));

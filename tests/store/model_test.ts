@@ -417,10 +417,10 @@ class Pair {
       physicalPosition: 0,
       removedDeletes: [],
     };
-    assertEquals({ ...store.state, ...unremoved }, {
-      ...twin.state,
-      removedDeletes: [],
-    });
+    assertEquals(
+      { ...store.state, ...unremoved },
+      { ...twin.state, removedDeletes: [] },
+    );
     assertEquals(store.usage.metrics.keys, model.now.size);
     assertEquals(
       comparable(shownCatalogue(store.catalogue)),
@@ -640,10 +640,10 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
     while (store.compactor.removeCompacted(3));
     assertKeyIndex(store);
     const { now, leases } = pair.model;
-    assertEquals([rows.size, [...store.leases.rows()].length], [
-      now.size,
-      leases.size,
-    ]);
+    assertEquals(
+      [rows.size, [...store.leases.rows()].length],
+      [now.size, leases.size],
+    );
     for (const [key, entry] of now) {
       assertEquals(comparable(store.keys.get(key, 0)), comparable(entry));
     }
@@ -652,9 +652,10 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
         store.timers.leaseInfo(lease),
         pair.store.timers.leaseInfo(lease),
       );
-      assertEquals([...store.leases.keys(lease)], [
-        ...pair.store.leases.keys(lease),
-      ]);
+      assertEquals(
+        [...store.leases.keys(lease)],
+        [...pair.store.leases.keys(lease)],
+      );
     }
     assertThrows(() => store.keys.get("a", 2e14 - 1), DkvError, "compacted");
   });

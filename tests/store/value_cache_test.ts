@@ -170,9 +170,11 @@ Deno.test("value cache: removed versions and closed files take no memory", () =>
     assertLessOrEqual(MIB, memory.values.bytes);
     if (end === "clearKeys") rows.clearKeys();
     else if (end === "close") rows.close();
-    else {for (let at = 0; at < all.length;) {
+    else {
+      for (let at = 0; at < all.length;) {
         at += rows.removeVersions(all.slice(at));
-      }}
+      }
+    }
     assertLessOrEqual(memory.values.bytes, 200 * KIB, end);
     if (end !== "close") rows.close();
   }

@@ -166,9 +166,12 @@ export class Databases {
     const nodeId = this.#random.pick(replicas.filter((id) => id !== leader));
     // The leader may refuse, for example because the target isn't up to date.
     if (leader !== undefined) {
-      await this.#cluster.call(leader, "Cluster.TransferLeadership", {
-        nodeId,
-      }, { database: name }).catch(() => {});
+      await this.#cluster.call(
+        leader,
+        "Cluster.TransferLeadership",
+        { nodeId },
+        { database: name },
+      ).catch(() => {});
     }
     return `${name} from ${leader ?? "nobody"} to ${nodeId}`;
   }
@@ -181,9 +184,12 @@ export class Databases {
     const database = shards === 0 ? name : `${name}#${shardOfKey("a", shards)}`;
     const key = new TextEncoder().encode("a");
     for (const id of this.#cluster.running()) {
-      await this.#cluster.call(id, "KeyValue.Put", { key, value: key }, {
-        database,
-      }).catch(() => {});
+      await this.#cluster.call(
+        id,
+        "KeyValue.Put",
+        { key, value: key },
+        { database },
+      ).catch(() => {});
     }
     return name;
   }

@@ -58,10 +58,12 @@ const loads = new Map([
 ]);
 for (const id of cluster.ids) {
   const put = (key: string) =>
-    cluster.call(id, "KeyValue.Put", { key: Buffer.from(key) }, {
-      database: DATABASE,
-      timeoutMs: TIMEOUT_MS,
-    });
+    cluster.call(
+      id,
+      "KeyValue.Put",
+      { key: Buffer.from(key) },
+      { database: DATABASE, timeoutMs: TIMEOUT_MS },
+    );
   loads.set(`plain gRPC to ${id}`, load(put, { ...many, inFlight: 1 }));
 }
 const startMs = performance.now();

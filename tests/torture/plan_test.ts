@@ -51,9 +51,9 @@ needs(
     );
     const named = planOf({ only: "lose new node,power loss", without: "ext4" });
     assertEquals(named.required, ["power loss", "lose new node"]);
-    assertEquals([named.storageOf(0, 0), named.storageOf(1, 0)], [
-      "directories",
-      "xfs",
-    ]);
+    assertEquals(
+      [named.storageOf(0, 0), named.storageOf(1, 0)],
+      ["directories", "xfs"],
+    );
   },
 );

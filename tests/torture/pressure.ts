@@ -69,91 +69,102 @@ interface PipelineResponse {
   }[];
 }
 
-clusterSteps("pressure", {}, {
-  "clients that stop reading": async ({ cluster, rpcs }) => {
-    const leader = await cluster.leader();
-    const at = cluster.ids.findIndex((id) => id !== leader);
-    const id = cluster.ids[at]!;
-    const writer = rpcs[cluster.ids.indexOf(leader)]!;
-    // Write as much beforehand, so that buffers and caches have reached their usual size.
-    await write(writer, "warm");
-    await cluster.agreed();
-    const assertGrowthBelow = await measure(cluster.node(id));
+clusterSteps(
+  "pressure",
+  {},
+  {
+    "clients that stop reading": async ({ cluster, rpcs }) => {
+      const leader = await cluster.leader();
+      const at = cluster.ids.findIndex((id) => id !== leader);
+      const id = cluster.ids[at]!;
+      const writer = rpcs[cluster.ids.indexOf(leader)]!;
+      // Write as much beforehand, so that buffers and caches have reached their usual size.
+      await write(writer, "warm");
+      await cluster.agreed();
+      const assertGrowthBelow = await measure(cluster.node(id));
 
-    await using proxy = new Proxy(cluster.address(id));
-    const clients = await Promise.all(
-      Array.from({ length: 3 }, () => Rpc.open(proxy.address)),
-    );
-    const [watching, listing, piping] = clients as [Rpc, Rpc, Rpc];
-    const watch = watching.duplex<WatchResponse>("KeyValue.Watch");
-    watch.send({
-      create: {
-        watchId: 1,
-        range: { start: bytes("slow/"), end: bytes("slow0") },
-      },
-    });
-    await watch.expect();
-    const list = listing.list<{ entries: object[] }>("KeyValue.List", {
-      range: { start: bytes("warm/"), end: bytes("warm0") },
-    });
-    let listed = (await list.expect()).entries.length;
-    const pipeline = piping.duplex<PipelineResponse>("KeyValue.Pipeline");
-    pipeline.send({ operations: [{ id: 0, get: { key: bytes("warm/0") } }] });
-    await pipeline.expect();
-    proxy.pause("back");
-    pipeline.send({
-      operations: Array.from({ length: GETS }, (_, at) => ({
-        id: at + 1,
-        get: {
-          key: bytes(`warm/${at % COUNTS.warm}`),
-          allowStale: at % 2 === 0,
+      await using proxy = new Proxy(cluster.address(id));
+      const clients = await Promise.all(
+        Array.from({ length: 3 }, () => Rpc.open(proxy.address)),
+      );
+      const [watching, listing, piping] = clients as [Rpc, Rpc, Rpc];
+      const watch = watching.duplex<WatchResponse>("KeyValue.Watch");
+      watch.send({
+        create: {
+          watchId: 1,
+          range: { start: bytes("slow/"), end: bytes("slow0") },
         },
-      })),
-    });
-    await write(writer, "slow");
-    await cluster.agreed();
-    await assertGrowthBelow(GROWTH_BYTES_MAX.slow);
+      });
+      await watch.expect();
+      const list = listing.list<{ entries: object[] }>("KeyValue.List", {
+        range: { start: bytes("warm/"), end: bytes("warm0") },
+      });
+      let listed = (await list.expect()).entries.length;
+      const pipeline = piping.duplex<PipelineResponse>("KeyValue.Pipeline");
+      pipeline.send({ operations: [{ id: 0, get: { key: bytes("warm/0") } }] });
+      await pipeline.expect();
+      proxy.pause("back");
+      pipeline.send({
+        operations: Array.from({ length: GETS }, (_, at) => ({
+          id: at + 1,
+          get: {
+            key: bytes(`warm/${at % COUNTS.warm}`),
+            allowStale: at % 2 === 0,
+          },
+        })),
+      });
+      await write(writer, "slow");
+      await cluster.agreed();
+      await assertGrowthBelow(GROWTH_BYTES_MAX.slow);
 
-    proxy.resume();
-    const start = performance.now();
-    const revisions: number[] = [];
-    while (revisions.length < COUNTS.slow) {
-      const { events } = await watch.expect();
-      for (const { entry } of events?.events ?? []) {
-        revisions.push(Number(entry.modRevision));
+      proxy.resume();
+      const start = performance.now();
+      const revisions: number[] = [];
+      while (revisions.length < COUNTS.slow) {
+        const { events } = await watch.expect();
+        for (const { entry } of events?.events ?? []) {
+          revisions.push(Number(entry.modRevision));
+        }
       }
-    }
-    for (let i = 1; i < COUNTS.slow; i++) {
-      assertEquals(revisions[i], revisions[i - 1]! + 1, "each change once");
-    }
-    for (const { entries } of await list.all()) listed += entries.length;
-    assertEquals(listed, COUNTS.warm);
-    for (let served = 0; served < GETS;) {
-      for (const { get, error } of (await pipeline.expect()).results) {
-        assert(
-          get,
-          `a get waits for its client, but failed with ${error?.code}`,
-        );
-        served++;
+      for (let i = 1; i < COUNTS.slow; i++) {
+        assertEquals(revisions[i], revisions[i - 1]! + 1, "each change once");
       }
-    }
-    assertLess(performance.now() - start, 20_000, "slow clients catch up");
-    for (const client of clients) client[Symbol.dispose]();
-  },
+      for (const { entries } of await list.all()) listed += entries.length;
+      assertEquals(listed, COUNTS.warm);
+      for (let served = 0; served < GETS;) {
+        for (const { get, error } of (await pipeline.expect()).results) {
+          assert(
+            get,
+            `a get waits for its client, but failed with ${error?.code}`,
+          );
+          served++;
+        }
+      }
+      assertLess(performance.now() - start, 20_000, "slow clients catch up");
+      for (const client of clients) client[Symbol.dispose]();
+    },
 
-  "a paused follower": async ({ cluster, rpcs }) => {
-    const leader = await cluster.leader();
-    const [frozen = ""] = await cluster.followers();
-    const rpc = rpcs[cluster.ids.indexOf(leader)]!;
-    const assertGrowthBelow = await measure(cluster.node(leader));
-    cluster.freeze(frozen);
-    await write(rpc, "peer");
-    const start = performance.now();
-    await rpc.call("KeyValue.Put", { key: bytes("others"), value: bytes("1") });
-    assertLess(performance.now() - start, 1000, "clients are served meanwhile");
-    await assertGrowthBelow(GROWTH_BYTES_MAX.peer);
-    cluster.thaw(frozen);
-    await cluster.agreed();
-    assertEquals(cluster.running(), [...cluster.ids]);
+    "a paused follower": async ({ cluster, rpcs }) => {
+      const leader = await cluster.leader();
+      const [frozen = ""] = await cluster.followers();
+      const rpc = rpcs[cluster.ids.indexOf(leader)]!;
+      const assertGrowthBelow = await measure(cluster.node(leader));
+      cluster.freeze(frozen);
+      await write(rpc, "peer");
+      const start = performance.now();
+      await rpc.call("KeyValue.Put", {
+        key: bytes("others"),
+        value: bytes("1"),
+      });
+      assertLess(
+        performance.now() - start,
+        1000,
+        "clients are served meanwhile",
+      );
+      await assertGrowthBelow(GROWTH_BYTES_MAX.peer);
+      cluster.thaw(frozen);
+      await cluster.agreed();
+      assertEquals(cluster.running(), [...cluster.ids]);
+    },
   },
-});
+);

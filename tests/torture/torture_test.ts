@@ -63,10 +63,13 @@ const AFTER: Account[] = [["90 w.0-6", 4], ["110 w.0-6", 4]];
 
 /** One operation of each kind, with correct responses. */
 const OPERATIONS: Scenario["operations"] = [
-  ["w.0-1", 0, 1, { type: "put", key: REGISTER, value: "w.0-1" }, {
-    ...put(1),
-    previous: "",
-  }],
+  [
+    "w.0-1",
+    0,
+    1,
+    { type: "put", key: REGISTER, value: "w.0-1" },
+    { ...put(1), previous: "" },
+  ],
   ["w.0-2", 2, 3, { type: "get", key: REGISTER }, got("w.0-1", 1)],
   ["w.0-3", 4, 5, {
     type: "compareAndSet",
@@ -74,20 +77,27 @@ const OPERATIONS: Scenario["operations"] = [
     expected: "w.0-1",
     value: "w.0-3",
   }, compared(2, 2)],
-  ["w.0-4", 6, 7, { type: "delete", key: REGISTER }, {
-    type: "deleted",
-    revision: 3,
-    deleted: 1,
-    previous: "w.0-3",
-  }],
+  [
+    "w.0-4",
+    6,
+    7,
+    { type: "delete", key: REGISTER },
+    { type: "deleted", revision: 3, deleted: 1, previous: "w.0-3" },
+  ],
   ["w.0-5", 8, 9, { type: "balances", bank: "0", list: false }, balances(3)],
-  ["w.0-6", 10, 11, {
-    type: "transfer",
-    bank: "0",
-    accounts: [0, 1],
-    modRevisions: [0, 0],
-    values: ["90 w.0-6", "110 w.0-6"],
-  }, { type: "transferred", revision: 4, succeeded: true, accounts: [] }],
+  [
+    "w.0-6",
+    10,
+    11,
+    {
+      type: "transfer",
+      bank: "0",
+      accounts: [0, 1],
+      modRevisions: [0, 0],
+      values: ["90 w.0-6", "110 w.0-6"],
+    },
+    { type: "transferred", revision: 4, succeeded: true, accounts: [] },
+  ],
   [
     "w.0-7",
     12,
@@ -468,10 +478,10 @@ Deno.test("torture: checks each database by itself", () => {
     ...recordsOf(validScenario()),
     ...recordsOf(stale, "orders"),
   ]);
-  assertEquals([...new Set(violations.map(({ check }) => check))], [
-    `orders: ${END}`,
-    `events: ${HISTORY}`,
-  ]);
+  assertEquals(
+    [...new Set(violations.map(({ check }) => check))],
+    [`orders: ${END}`, `events: ${HISTORY}`],
+  );
   assertEquals(counts, { ok: 24, failed: 0, unknown: 2 });
 });
 

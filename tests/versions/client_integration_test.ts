@@ -28,9 +28,11 @@ clientSteps("versions of clients", {
   async "a stated version must be in the node's range"(_, cluster) {
     using rpc = await GrpcClient.open(cluster.addresses[0]!);
     const status = (version: number | string) =>
-      rpc.unary("Cluster.Status", {}, {
-        metadata: { "dkv-api-version": `${version}` },
-      });
+      rpc.unary(
+        "Cluster.Status",
+        {},
+        { metadata: { "dkv-api-version": `${version}` } },
+      );
     await status(API_VERSION);
     await assertRejects(() => status(0), Error, "Upgrade the program's client");
     await assertRejects(

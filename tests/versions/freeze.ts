@@ -215,9 +215,10 @@ async function makeReplayableCalls(events: Client): Promise<void> {
   await new LowLevel(kv).keepAlive((await kv.get("leased"))!.lease);
   await kv.tryLock("lock");
   await Array.fromAsync(
-    new LowLevel(kv).indexes.query({ prefix: "user/", name: "email" }, {
-      equals: ["a@b.c"],
-    }),
+    new LowLevel(kv).indexes.query(
+      { prefix: "user/", name: "email" },
+      { equals: ["a@b.c"] },
+    ),
   );
   await scoresOf(kv).by("best").count({ range: { gt: 1, lte: 4 } });
   await scoresOf(kv).page({ where: { score: is({ gte: 2 }) } });

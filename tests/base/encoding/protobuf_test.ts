@@ -82,10 +82,10 @@ Deno.test("Reader: views and copies are never a Buffer, and only copies outlive 
     const view = readFirst(message, (reader) => reader.bytes());
     const copy = readFirst(message, (reader) => reader.copy());
     message.fill(0);
-    assertEquals([view.constructor, copy.constructor], [
-      Uint8Array,
-      Uint8Array,
-    ]);
+    assertEquals(
+      [view.constructor, copy.constructor],
+      [Uint8Array, Uint8Array],
+    );
     assertEquals([view[0], copy[0], copy.length], [0, 7, length]);
   }
 });
@@ -95,10 +95,10 @@ Deno.test("Reader: errors have the code and the name of the message", () => {
     () => new Reader(Uint8Array.of(0), "Response", "INTERNAL").tag(),
     DkvError,
   );
-  assertEquals([error.code, error.message], [
-    "INTERNAL",
-    "Response is malformed: tag 0 before byte 1",
-  ]);
+  assertEquals(
+    [error.code, error.message],
+    ["INTERNAL", "Response is malformed: tag 0 before byte 1"],
+  );
 });
 
 Deno.test("Reader says what is malformed", () => {

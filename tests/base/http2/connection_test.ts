@@ -138,11 +138,15 @@ rejects("server", SIZE_ERROR, {
   "6.9: WINDOW_UPDATE with the wrong size": [zeros(WINDOW_UPDATE, 3)],
 });
 
-rejects("server", { connectionError: frame.COMPRESSION_ERROR }, {
-  "4.3: a header block that can't be decoded": [
-    frameOf(HEADERS, { streamId: 3, flags: 4, payload: Uint8Array.of(0x80) }),
-  ],
-});
+rejects(
+  "server",
+  { connectionError: frame.COMPRESSION_ERROR },
+  {
+    "4.3: a header block that can't be decoded": [
+      frameOf(HEADERS, { streamId: 3, flags: 4, payload: Uint8Array.of(0x80) }),
+    ],
+  },
+);
 
 rejects("server", PROTOCOL, {
   "5.1: DATA on an idle stream": [data(3)],
@@ -187,15 +191,23 @@ rejects("server", PROTOCOL, {
   ],
 });
 
-rejects("server", { streamError: STREAM_CLOSED }, {
-  "5.1: DATA on a half-closed stream": [data(1)],
-  "5.1: HEADERS on a half-closed stream": [headers(1)],
-});
+rejects(
+  "server",
+  { streamError: STREAM_CLOSED },
+  {
+    "5.1: DATA on a half-closed stream": [data(1)],
+    "5.1: HEADERS on a half-closed stream": [headers(1)],
+  },
+);
 
-rejects("server", { connectionError: STREAM_CLOSED }, {
-  "5.1: DATA on a stream that the peer has reset": [reset(1), data(1)],
-  "5.1: HEADERS on a stream that the peer has reset": [reset(1), headers(1)],
-});
+rejects(
+  "server",
+  { connectionError: STREAM_CLOSED },
+  {
+    "5.1: DATA on a stream that the peer has reset": [reset(1), data(1)],
+    "5.1: HEADERS on a stream that the peer has reset": [reset(1), headers(1)],
+  },
+);
 
 rejects("client", PROTOCOL, {
   "5.1.1: a server opens a stream": [headers(2)],
@@ -215,37 +227,49 @@ rejects("server", FLOW, {
   ],
 });
 
-rejects("server", { streamError: PROTOCOL_ERROR }, {
-  "6.9: WINDOW_UPDATE of 0 for a stream": [windowUpdate(1, 0)],
-  "8.1: HEADERS in the middle of a request": [
-    headers(3),
-    headers(3, ["a", "b"]),
-  ],
-  "8.3: a pseudo header in trailers": [
-    headers(3),
-    headers(3, [":path", "/"], END_STREAM),
-  ],
-  "8.1.1: a content-length without a body": [headers(3, ANNOUNCED, END_STREAM)],
-  "8.1.1: a short body": [headers(3, ANNOUNCED), data(3, 2, END_STREAM)],
-  "8.1.1: a long body": [headers(3, ANNOUNCED), data(3, 2), data(3, 2)],
-  "8.1.1: a short body with trailers": [
-    headers(3, ANNOUNCED),
-    data(3, 2),
-    headers(3, ["a", "b"], END_STREAM),
-  ],
-});
+rejects(
+  "server",
+  { streamError: PROTOCOL_ERROR },
+  {
+    "6.9: WINDOW_UPDATE of 0 for a stream": [windowUpdate(1, 0)],
+    "8.1: HEADERS in the middle of a request": [
+      headers(3),
+      headers(3, ["a", "b"]),
+    ],
+    "8.3: a pseudo header in trailers": [
+      headers(3),
+      headers(3, [":path", "/"], END_STREAM),
+    ],
+    "8.1.1: a content-length without a body": [
+      headers(3, ANNOUNCED, END_STREAM),
+    ],
+    "8.1.1: a short body": [headers(3, ANNOUNCED), data(3, 2, END_STREAM)],
+    "8.1.1: a long body": [headers(3, ANNOUNCED), data(3, 2), data(3, 2)],
+    "8.1.1: a short body with trailers": [
+      headers(3, ANNOUNCED),
+      data(3, 2),
+      headers(3, ["a", "b"], END_STREAM),
+    ],
+  },
+);
 
-rejects("server", { streamError: FLOW_CONTROL_ERROR }, {
-  "6.9.1: a stream's window above 2^31-1": [windowUpdate(1, 2 ** 31 - 1)],
-});
+rejects(
+  "server",
+  { streamError: FLOW_CONTROL_ERROR },
+  { "6.9.1: a stream's window above 2^31-1": [windowUpdate(1, 2 ** 31 - 1)] },
+);
 
-rejects("client", { streamError: PROTOCOL_ERROR }, {
-  "8.1: DATA before the headers of a response": [data(1)],
-  "8.1: an interim response that ends the stream": [
-    headers(1, [":status", "103"], END_STREAM),
-  ],
-  "8.3.2: a response without a status": [headers(1, ["a", "b"])],
-});
+rejects(
+  "client",
+  { streamError: PROTOCOL_ERROR },
+  {
+    "8.1: DATA before the headers of a response": [data(1)],
+    "8.1: an interim response that ends the stream": [
+      headers(1, [":status", "103"], END_STREAM),
+    ],
+    "8.3.2: a response without a status": [headers(1, ["a", "b"])],
+  },
+);
 
 rejects("server", CALM, {
   "10.5.1: a header block above the limit": [

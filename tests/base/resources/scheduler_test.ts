@@ -14,10 +14,10 @@ import { needs } from "../../harness/needs.ts";
 
 Deno.test("scheduler: a pause is in proportion to the slice, with its promise callbacks", async () => {
   for (
-    const [priority, pauseMs] of [["unauthenticated", 90], [
-      "background",
-      30,
-    ]] as const
+    const [priority, pauseMs] of [
+      ["unauthenticated", 90],
+      ["background", 30],
+    ] as const
   ) {
     const clock = new ManualClock();
     const refuse = async () => {

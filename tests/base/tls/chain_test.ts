@@ -35,10 +35,11 @@ programTest(
     };
 
     for (
-      const layout of [{ chain: root + issuer }, {
-        chain: "",
-        ca: root + issuer,
-      }, { ca: issuer }]
+      const layout of [
+        { chain: root + issuer },
+        { chain: "", ca: root + issuer },
+        { ca: issuer },
+      ]
     ) {
       write(own, layout);
       assert(node.refresh(["127.0.0.1", "other.test"]), node.warning);
@@ -54,10 +55,10 @@ programTest(
     write(own, { chain: "" });
     refused('incomplete: the issuer "O=Example, CN=Issuer"');
     for (
-      const [part, reason] of [[",clientAuth", "key usage"], [
-        ",IP:127.0.0.1",
-        "valid for 127.0.0.1",
-      ]] as const
+      const [part, reason] of [
+        [",clientAuth", "key usage"],
+        [",IP:127.0.0.1", "valid for 127.0.0.1"],
+      ] as const
     ) {
       write(await sign("n1", { extensions: extensions.replace(part, "") }));
       refused(reason);

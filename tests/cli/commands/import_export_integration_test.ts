@@ -288,8 +288,10 @@ async function emptyShards(dkv: CommandLine, cluster: TestCluster) {
 async function limits(dkv: CommandLine, cluster: TestCluster) {
   const fileWith = (fields: object) =>
     fileOf(cluster, [
-      ...Array.from({ length: 300 }, (_, at) =>
-        `{"key":"limit/${at}","value":""}`),
+      ...Array.from(
+        { length: 300 },
+        (_, at) => `{"key":"limit/${at}","value":""}`,
+      ),
       JSON.stringify({ key: "limit/last", value: "", ...fields }),
     ]);
   const keyBase64 = Buffer.from(`${BOOKKEEPING}q`, "latin1").toString("base64");

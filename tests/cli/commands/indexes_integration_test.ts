@@ -103,12 +103,15 @@ async function showNoEntries({ cluster, kv, dkv }: Setting): Promise<void> {
       return counts.indexes.entries <= 6 && counts;
     },
   );
-  assertEquals([counts.keys, counts.indexes], [3, {
-    ready: 2,
-    building: 0,
-    failed: 1,
-    entries: 6,
-  }]);
+  assertEquals(
+    [counts.keys, counts.indexes],
+    [3, {
+      ready: 2,
+      building: 0,
+      failed: 1,
+      entries: 6,
+    }],
+  );
   const { text: metrics } = await cluster.page("node1", "/metrics");
   for (
     const line of [

@@ -129,7 +129,7 @@ programTest(
         "a write",
         async () =>
           (await run(["put", "k", "v", "--endpoints", `[::1]:${a}`])).code ===
-            0,
+          0,
       );
     {
       // The name still has the address of the node's previous machine.

@@ -297,11 +297,10 @@ clusterTest(
   { inProcess: true },
   async (cluster) => {
     // With one replica of each shard, the node that lists the databases needs the others' reports.
-    const layouts = [{ name: "default" }, {
-      name: "sharded",
-      shards: 3,
-      replicas: 1,
-    }];
+    const layouts = [
+      { name: "default" },
+      { name: "sharded", shards: 3, replicas: 1 },
+    ];
     for (const layout of layouts) {
       await using kv = await (await createDatabase(cluster, layout)).connect();
       for (const key of ["a", "b", "c", "d", "e"]) await kv.put(key, "v");

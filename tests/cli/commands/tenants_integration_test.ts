@@ -50,9 +50,12 @@ async function partialPause(
 ): Promise<void> {
   const queue = fromLatin1(`${EVERY_TENANT}queue:half/`);
   const then = [{ configureQueue: { queue, isPaused: true } }];
-  await cluster.call("node1", "KeyValue.Transact", { then }, {
-    database: "desk#1/4/2",
-  });
+  await cluster.call(
+    "node1",
+    "KeyValue.Transact",
+    { then },
+    { database: "desk#1/4/2" },
+  );
   await dkv.prints(
     "queue status half --all-tenants",
     /state +paused in some shards\n/,

@@ -76,9 +76,12 @@ clusterTest(
   { inProcess: true },
   async (cluster) => {
     const bytes = new TextEncoder().encode("kept");
-    await cluster.call("node1", "KeyValue.Put", { key: bytes, value: bytes }, {
-      timeoutMs: 30_000,
-    });
+    await cluster.call(
+      "node1",
+      "KeyValue.Put",
+      { key: bytes, value: bytes },
+      { timeoutMs: 30_000 },
+    );
     const { code, stdout, stderr } = await demo(
       "--endpoints",
       cluster.addresses.join(","),

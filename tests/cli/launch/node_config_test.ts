@@ -33,12 +33,10 @@ needs(
     ]);
     const { cluster, isInsecure, settings: { tickMs, catchUpEntries } } =
       config;
-    assertEquals([cluster, isInsecure, tickMs, catchUpEntries], [
-      "dkv",
-      false,
-      20,
-      10,
-    ]);
+    assertEquals(
+      [cluster, isInsecure, tickMs, catchUpEntries],
+      ["dkv", false, 20, 10],
+    );
   },
 );
 

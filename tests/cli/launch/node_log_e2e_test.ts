@@ -51,10 +51,10 @@ async function crash(node: NodeProcess): Promise<void> {
 }
 
 for (
-  const [name, redirect] of [["full disk", FULL_DISK], [
-    "closed pipe",
-    CLOSED_PIPE,
-  ]] as const
+  const [name, redirect] of [
+    ["full disk", FULL_DISK],
+    ["closed pipe", CLOSED_PIPE],
+  ] as const
 ) {
   nodeTest(
     `with a ${name}, a node serves, counts and stops`,

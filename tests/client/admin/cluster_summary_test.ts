@@ -178,19 +178,20 @@ const CASES: readonly [readonly Node[], boolean, string][] = [
     "no majority: node2 and node3 are not serving",
   ],
   [
-    [{ notReady: "full", writeRefusal: "full" }, {
-      notReady: "full",
-      writeRefusal: "full",
-    }],
+    [
+      { notReady: "full", writeRefusal: "full" },
+      { notReady: "full", writeRefusal: "full" },
+    ],
     false,
     "cannot accept writes: node1 and node2 are not ready (full)",
   ],
   // Full nodes are ready. The leader has room, but needs a majority with room.
   [
-    [UP, { notReady: "", writeRefusal: "no space" }, {
-      notReady: "",
-      writeRefusal: "no space",
-    }],
+    [
+      UP,
+      { notReady: "", writeRefusal: "no space" },
+      { notReady: "", writeRefusal: "no space" },
+    ],
     false,
     "cannot accept writes: node2 and node3 are full (no space)",
   ],

@@ -97,10 +97,10 @@ Deno.test("replica_advice: warns of a zone exactly if the balancer then gives it
       // A node without a zone counts as lost with each zone.
       const isFatal = (zone: string) =>
         2 *
-            voters.filter((host) =>
-              ![zone, null].includes(cluster.nodes.get(host)!.zone)
-            )
-              .length <= voters.length;
+          voters.filter((host) =>
+            ![zone, null].includes(cluster.nodes.get(host)!.zone)
+          )
+            .length <= voters.length;
       assertEquals(
         warnings.some((line) => line.startsWith("zone")),
         [...zones.replaceAll("-", "")].some(isFatal),

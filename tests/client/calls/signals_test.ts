@@ -32,8 +32,8 @@ Deno.test("signals: an abort reaches only the calls that haven't ended", () => {
   forwardAbort(program.signal, ended)();
   forwardAbort(program.signal, running);
   program.abort("stopped");
-  assertEquals([ended.signal.aborted, running.signal.reason], [
-    false,
-    "stopped",
-  ]);
+  assertEquals(
+    [ended.signal.aborted, running.signal.reason],
+    [false, "stopped"],
+  );
 });

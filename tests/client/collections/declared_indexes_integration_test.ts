@@ -167,9 +167,13 @@ clientSteps("indexes of collections", {
   ),
 
   "a mistake in a declaration or a query is refused": async (kv) => {
-    const wrong = [{ a: true }, { a: { fields: [] } }, { a: { fields: "a" } }, {
-      "a..b": {},
-    }, { a: { sparse: true } }];
+    const wrong = [
+      { a: true },
+      { a: { fields: [] } },
+      { a: { fields: "a" } },
+      { "a..b": {} },
+      { a: { sparse: true } },
+    ];
     for (const indexes of wrong) {
       assertThrows(
         () => kv.collection("mistake/", undefined, { indexes } as never),
@@ -443,9 +447,11 @@ clientSteps("indexes of collections", {
         (at) =>
           orders.put(`${at}`, { customer: "ann", tags: ["b", `${at % 3}`] }),
       );
-      const queries = [{}, { equals: "b" }, {
-        range: { start: "1", end: "c" },
-      }];
+      const queries = [
+        {},
+        { equals: "b" },
+        { range: { start: "1", end: "c" } },
+      ];
       type Tags = Pick<ReturnType<typeof orders.by<"tags">>, "list" | "count">;
       const resultsOf = (tags: Tags) =>
         Promise.all(queries.flatMap((query) => [
@@ -559,11 +565,10 @@ clientSteps("indexes of collections", {
         users.in(tx).delete("1"),
       ]);
     });
-    assertEquals([
-      await users.get("0"),
-      await users.get("1"),
-      await users.count(),
-    ], [{ email: "put" }, null, 19]);
+    assertEquals(
+      [await users.get("0"), await users.get("1"), await users.count()],
+      [{ email: "put" }, null, 19],
+    );
   },
 
   "closing waits for a put that must first create its index": async (

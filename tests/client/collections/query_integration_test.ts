@@ -243,9 +243,10 @@ clientSteps("queries of collections", {
         email: { unique: true, ignoreCase: true, where: { deletedAt: null } },
       },
     });
-    const [amy, twin] = [{ email: "Amy@example.com" }, {
-      email: "AMY@example.com",
-    }];
+    const [amy, twin] = [
+      { email: "Amy@example.com" },
+      { email: "AMY@example.com" },
+    ];
     await users.put("1", amy);
     await rejectsWith("UNIQUE_VIOLATION", users.put("2", twin));
     assertEquals(await users.by("email").getRecord(twin.email), {
@@ -471,9 +472,12 @@ clientSteps("queries of collections", {
     });
     await assertRejects(() => logins.by("token").get(null as never), TypeError);
     for (
-      const filter of [{}, { equals: [] }, { equals: undefined }, {
-        range: { end: undefined },
-      }]
+      const filter of [
+        {},
+        { equals: [] },
+        { equals: undefined },
+        { range: { end: undefined } },
+      ]
     ) {
       await assertRejects(() => byOwner.delete(filter as never), TypeError);
       await assertRejects(

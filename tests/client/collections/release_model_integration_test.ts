@@ -93,9 +93,12 @@ const anyStep = fc.record({
   fields: fc.record(
     {
       type: fc.constantFrom("guest", "user"),
-      lines: fc.constantFrom<Fields["lines"]>([], [{}], [{}, { on: true }], [{
-        on: false,
-      }, {}]),
+      lines: fc.constantFrom<Fields["lines"]>(
+        [],
+        [{}],
+        [{}, { on: true }],
+        [{ on: false }, {}],
+      ),
       f: anyValue,
       g: fc.constant("b"),
       on: fc.boolean(),

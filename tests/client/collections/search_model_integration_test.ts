@@ -163,12 +163,11 @@ async function compare(kv: Client, model: Model, queries: readonly Query[]) {
       const page: {
         entries: readonly { key: string }[];
         cursor: string | null;
-      } = await (teams
-        ? tickets.by("ofTeam").page({ ...options, anyOf: teams })
-        : tickets.by("text").page(options));
-      keys.push(...page.entries.map(({ key }) =>
-        key
-      ));
+      } =
+        await (teams
+          ? tickets.by("ofTeam").page({ ...options, anyOf: teams })
+          : tickets.by("text").page(options));
+      keys.push(...page.entries.map(({ key }) => key));
       assert(page.cursor === null || page.entries.length === limit, message);
       cursor = page.cursor;
     }
@@ -206,38 +205,44 @@ async function compareInTransactions(
   }
 }
 
-clientSteps("searches", {
-  async "agree with a model across a build, a split and a restore"(
-    admin,
-    cluster,
-  ) {
-    await using kv = await create(cluster, "desk", { shards: 1 });
-    const model: Model = new Map();
-    const changes = await fc.sample(CHANGE, { numRuns: 500 });
-    const queries = await fc.sample(QUERY, { numRuns: 160 });
-    const some = (count: number) => changes.splice(0, count);
-    await change(kv, model, some(300));
-    await Promise.all([ticketsOf(kv).ready(), change(kv, model, some(80))]);
-    let found = await compare(kv, model, queries.splice(0, 50));
-    await compareInTransactions(
-      kv,
-      model,
-      some(20).map((change) => [queries.pop()!, change]),
-    );
+clientSteps(
+  "searches",
+  {
+    async "agree with a model across a build, a split and a restore"(
+      admin,
+      cluster,
+    ) {
+      await using kv = await create(cluster, "desk", { shards: 1 });
+      const model: Model = new Map();
+      const changes = await fc.sample(CHANGE, { numRuns: 500 });
+      const queries = await fc.sample(QUERY, { numRuns: 160 });
+      const some = (count: number) => changes.splice(0, count);
+      await change(kv, model, some(300));
+      await Promise.all([ticketsOf(kv).ready(), change(kv, model, some(80))]);
+      let found = await compare(kv, model, queries.splice(0, 50));
+      await compareInTransactions(
+        kv,
+        model,
+        some(20).map((change) => [queries.pop()!, change]),
+      );
 
-    const splitting = admin.databases.split("desk", { shards: 3 });
-    await Promise.all([splitting, change(kv, model, some(50))]);
-    found += await compare(kv, model, queries.splice(0, 45));
+      const splitting = admin.databases.split("desk", { shards: 3 });
+      await Promise.all([splitting, change(kv, model, some(50))]);
+      found += await compare(kv, model, queries.splice(0, 45));
 
-    const dkv = new CommandLine(cluster), file = cluster.path("desk.backup");
-    await dkv.prints(`backup ${file} --timeout 60s`);
-    await dkv.prints(`restore ${file} --database desk --as copy --timeout 60s`);
-    await using copy = await connect(cluster.addresses, {
-      database: "copy",
-      timeoutMs: 60_000,
-    });
-    await change(copy, model, some(50));
-    found += await compare(copy, model, queries);
-    assertGreater(found, 300);
+      const dkv = new CommandLine(cluster), file = cluster.path("desk.backup");
+      await dkv.prints(`backup ${file} --timeout 60s`);
+      await dkv.prints(
+        `restore ${file} --database desk --as copy --timeout 60s`,
+      );
+      await using copy = await connect(cluster.addresses, {
+        database: "copy",
+        timeoutMs: 60_000,
+      });
+      await change(copy, model, some(50));
+      found += await compare(copy, model, queries);
+      assertGreater(found, 300);
+    },
   },
-}, { nodes: 3, inProcess: true });
+  { nodes: 3, inProcess: true },
+);

@@ -147,10 +147,13 @@ needs(["read"], "costs: each public method that reads has a call", () => {
   const unmeasured = new Set(publicMethods().keys()).difference(
     methodsOf(READS),
   );
-  assertEquals({
-    missing: [...unmeasured.difference(new Set(exempt))],
-    stale: exempt.filter((name) => !unmeasured.has(name)),
-  }, { missing: [], stale: [] });
+  assertEquals(
+    {
+      missing: [...unmeasured.difference(new Set(exempt))],
+      stale: exempt.filter((name) => !unmeasured.has(name)),
+    },
+    { missing: [], stale: [] },
+  );
 });
 
 Deno.test("costs: the lists about the key index name only existing calls", () => {

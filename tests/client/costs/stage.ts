@@ -224,9 +224,11 @@ async function endHistory(client: Client): Promise<void> {
   // A compaction keeps the deletes of its own revision.
   const { revision } = await client.put("app/busy", "");
   using etcd = await GrpcClient.open(client.endpoints[0]!, ETCD_API);
-  await etcd.unary("KV.Compact", { revision, physical: true }, {
-    timeoutMs: 60_000,
-  });
+  await etcd.unary(
+    "KV.Compact",
+    { revision, physical: true },
+    { timeoutMs: 60_000 },
+  );
 }
 
 async function addQueues(client: Client, others: string[]): Promise<void> {

@@ -34,214 +34,233 @@ const [STAYS, LEAVES] = [0, 1].map((shard) =>
 ) as [string, string];
 const INDEX = { prefix: `${LEAVES}/people/`, name: "age" };
 
-clientSteps("split", {
-  async "calls that aren't awaited are applied once, in order"(admin, cluster) {
-    await using events = await create(cluster, "order", { shards: 1 });
-    await using web = await connectTo(cluster, "order", { usesFetch: true });
-    const split = admin.databases.split("order", { shards: 3 });
-    await Promise.all(USERS.flatMap((user) => [
-      callInOrder(events.prefix(`${user}/socket/`), split),
-      callInOrder(web.prefix(`${user}/fetch/`), split),
-    ]));
-  },
+clientSteps(
+  "split",
+  {
+    async "calls that aren't awaited are applied once, in order"(
+      admin,
+      cluster,
+    ) {
+      await using events = await create(cluster, "order", { shards: 1 });
+      await using web = await connectTo(cluster, "order", { usesFetch: true });
+      const split = admin.databases.split("order", { shards: 3 });
+      await Promise.all(USERS.flatMap((user) => [
+        callInOrder(events.prefix(`${user}/socket/`), split),
+        callInOrder(web.prefix(`${user}/fetch/`), split),
+      ]));
+    },
 
-  async "clients that have missed splits reach all keys"(admin, cluster) {
-    await using events = await create(cluster, "missed", { shards: 1 });
-    await Promise.all(KEYS.map((key) => events.put(key, key)));
-    await Promise.all(USERS.map((user) => jobsOf(events, user).enqueue("")));
-    await events.indexes.create(INDEX);
-    await using clients = new AsyncDisposableStack();
-    const early = async () => clients.use(await connectTo(cluster, "missed"));
-    const lazy = async (shards: number) =>
-      clients.use(await connectTo(cluster, "missed", { shards }));
-    // The last client has the right number of shards, but doesn't know that they come from splits.
-    const kinds = [early, () => lazy(1), () => lazy(4)];
-    const runs = await Promise.all(
-      kinds.flatMap((open) =>
-        FIRST_CALLS.map(async (call) => call.bind(null, await open()))
-      ),
-    );
-    const [deleter, closer] = [await early(), await early()];
-    const lazyDeleter = await lazy(4);
-    await admin.databases.split("missed", { shards: 4 });
+    async "clients that have missed splits reach all keys"(admin, cluster) {
+      await using events = await create(cluster, "missed", { shards: 1 });
+      await Promise.all(KEYS.map((key) => events.put(key, key)));
+      await Promise.all(USERS.map((user) => jobsOf(events, user).enqueue("")));
+      await events.indexes.create(INDEX);
+      await using clients = new AsyncDisposableStack();
+      const early = async () => clients.use(await connectTo(cluster, "missed"));
+      const lazy = async (shards: number) =>
+        clients.use(await connectTo(cluster, "missed", { shards }));
+      // The last client has the right number of shards, but doesn't know that they come from splits.
+      const kinds = [early, () => lazy(1), () => lazy(4)];
+      const runs = await Promise.all(
+        kinds.flatMap((open) =>
+          FIRST_CALLS.map(async (call) => call.bind(null, await open()))
+        ),
+      );
+      const [deleter, closer] = [await early(), await early()];
+      const lazyDeleter = await lazy(4);
+      await admin.databases.split("missed", { shards: 4 });
 
-    await Promise.all(runs.map((run) => run()));
-    const range = { start: "a", end: "e" };
-    assertEquals((await deleter.deleteRange({ range })).deleted, 4);
-    assertEquals((await lazyDeleter.deleteRange({ prefix: "" })).deleted, 4);
-    const puts = KEYS.map((key) => closer.put(key, "last"));
-    await closer.close();
-    await Promise.all(puts);
-    assertEquals(await keysOf(events, {}), KEYS);
-  },
+      await Promise.all(runs.map((run) => run()));
+      const range = { start: "a", end: "e" };
+      assertEquals((await deleter.deleteRange({ range })).deleted, 4);
+      assertEquals((await lazyDeleter.deleteRange({ prefix: "" })).deleted, 4);
+      const puts = KEYS.map((key) => closer.put(key, "last"));
+      await closer.close();
+      await Promise.all(puts);
+      assertEquals(await keysOf(events, {}), KEYS);
+    },
 
-  async "a write whose response is lost before a split isn't repeated"(
-    admin,
-    cluster,
-  ) {
-    await using events = await create(cluster, "lost", { shards: 1 });
-    let split: Promise<void> | undefined;
-    await using proxy = proxyOf(cluster, async (method, forward) => {
-      const response = await forward();
-      if (method !== "Pipeline" || split !== undefined) return response;
-      await response.bytes();
-      await (split = admin.databases.split("lost", { shards: 2 }));
-      return new Response("", { status: 502 });
-    });
-    await using web = await connectTo(proxy, "lost", { usesFetch: true });
-    assertEquals(await web.increment(LEAVES), 1);
-    assertEquals(await web.increment(LEAVES), 2);
-    assertEquals((await events.get(LEAVES))?.text(), "2");
-  },
-
-  async "calls that wait for the new shards time out and can be aborted"(
-    admin,
-    cluster,
-  ) {
-    await using events = await create(cluster, "held", { shards: 1 });
-    const asked = Promise.withResolvers<void>();
-    const mayAnswer = Promise.withResolvers<void>();
-    let hidesLayout = false;
-    await using proxy = proxyOf(cluster, async (method, forward, database) => {
-      if (hidesLayout && method === "Status" && database === "held") {
-        asked.resolve();
-        await mayAnswer.promise;
-      }
-      return await forward();
-    });
-    await using web = await connectTo(proxy, "held", { usesFetch: true });
-    await admin.databases.split("held", { shards: 2 });
-    hidesLayout = true;
-    const aborter = new AbortController();
-    const aborted = web.increment(LEAVES, { by: 100, signal: aborter.signal });
-    const patient = web.increment(LEAVES);
-    await asked.promise;
-    aborter.abort("no more");
-    assertEquals(await aborted.catch((reason) => reason), "no more");
-    const hasty = web.increment(LEAVES, { by: 10, timeoutMs: 50 });
-    await rejectsWith("DEADLINE_EXCEEDED", hasty);
-    mayAnswer.resolve();
-    assertEquals(await patient, 1);
-    assertEquals((await events.get(LEAVES))?.text(), "1");
-  },
-
-  async "a program undoes a delete while its shard splits"(admin, cluster) {
-    await using events = await create(cluster, "undo", { shards: 1 });
-    await using outdated = await connectTo(cluster, "undo");
-    const notes = (kv: Client) => kv.tenants.of(LEAVES).collection("note/");
-    let split: Promise<void> | undefined;
-    await using proxy = proxyOf(cluster, async (method, forward) => {
-      if (method === "Undo") {
-        await (split ??= admin.databases.split("undo", { shards: 2 }));
-      }
-      return await forward();
-    });
-    await using web = await connectTo(proxy, "undo", { usesFetch: true });
-    await notes(events).put("7", { text: "Call Ann" });
-    // The second client missed the split, and gets a revision of the new shard.
-    for (const kv of [web, outdated]) {
-      const revision = (await notes(events).delete("7")).revision!;
-      const { reverted } = await new History(notes(kv)).undo({
-        key: "7",
-        revision,
+    async "a write whose response is lost before a split isn't repeated"(
+      admin,
+      cluster,
+    ) {
+      await using events = await create(cluster, "lost", { shards: 1 });
+      let split: Promise<void> | undefined;
+      await using proxy = proxyOf(cluster, async (method, forward) => {
+        const response = await forward();
+        if (method !== "Pipeline" || split !== undefined) return response;
+        await response.bytes();
+        await (split = admin.databases.split("lost", { shards: 2 }));
+        return new Response("", { status: 502 });
       });
-      assertEquals([reverted, await notes(events).get("7")], [1, {
-        text: "Call Ann",
-      }]);
-    }
-    assertEquals((await events.status()).shards, 2);
-  },
+      await using web = await connectTo(proxy, "lost", { usesFetch: true });
+      assertEquals(await web.increment(LEAVES), 1);
+      assertEquals(await web.increment(LEAVES), 2);
+      assertEquals((await events.get(LEAVES))?.text(), "2");
+    },
 
-  async "a revert, a diff and a tree keep their progress"(admin, cluster) {
-    await using events = await create(cluster, "walk", { shards: 1 });
-    const keys = Array.from({ length: 450 }, (_, at) => `${1000 + at}`);
-    await Promise.all(keys.map((key) => events.put(key, "")));
-    const since = await passedMoment(events);
-    await events.deleteRange({ prefix: "" });
-    // One more shard appears before the second page of each method.
-    const calls: Record<string, number> = { Diff: 0, Revert: 0, Browse: 0 };
-    let shards = 1;
-    await using proxy = proxyOf(cluster, async (method, forward) => {
-      if (method in calls && ++calls[method]! === 2) {
-        await admin.databases.split("walk", { shards: ++shards });
+    async "calls that wait for the new shards time out and can be aborted"(
+      admin,
+      cluster,
+    ) {
+      await using events = await create(cluster, "held", { shards: 1 });
+      const asked = Promise.withResolvers<void>();
+      const mayAnswer = Promise.withResolvers<void>();
+      let hidesLayout = false;
+      await using proxy = proxyOf(
+        cluster,
+        async (method, forward, database) => {
+          if (hidesLayout && method === "Status" && database === "held") {
+            asked.resolve();
+            await mayAnswer.promise;
+          }
+          return await forward();
+        },
+      );
+      await using web = await connectTo(proxy, "held", { usesFetch: true });
+      await admin.databases.split("held", { shards: 2 });
+      hidesLayout = true;
+      const aborter = new AbortController();
+      const aborted = web.increment(LEAVES, {
+        by: 100,
+        signal: aborter.signal,
+      });
+      const patient = web.increment(LEAVES);
+      await asked.promise;
+      aborter.abort("no more");
+      assertEquals(await aborted.catch((reason) => reason), "no more");
+      const hasty = web.increment(LEAVES, { by: 10, timeoutMs: 50 });
+      await rejectsWith("DEADLINE_EXCEEDED", hasty);
+      mayAnswer.resolve();
+      assertEquals(await patient, 1);
+      assertEquals((await events.get(LEAVES))?.text(), "1");
+    },
+
+    async "a program undoes a delete while its shard splits"(admin, cluster) {
+      await using events = await create(cluster, "undo", { shards: 1 });
+      await using outdated = await connectTo(cluster, "undo");
+      const notes = (kv: Client) => kv.tenants.of(LEAVES).collection("note/");
+      let split: Promise<void> | undefined;
+      await using proxy = proxyOf(cluster, async (method, forward) => {
+        if (method === "Undo") {
+          await (split ??= admin.databases.split("undo", { shards: 2 }));
+        }
+        return await forward();
+      });
+      await using web = await connectTo(proxy, "undo", { usesFetch: true });
+      await notes(events).put("7", { text: "Call Ann" });
+      // The second client missed the split, and gets a revision of the new shard.
+      for (const kv of [web, outdated]) {
+        const revision = (await notes(events).delete("7")).revision!;
+        const { reverted } = await new History(notes(kv)).undo({
+          key: "7",
+          revision,
+        });
+        assertEquals(
+          [reverted, await notes(events).get("7")],
+          [1, {
+            text: "Call Ann",
+          }],
+        );
       }
-      return await forward();
-    });
-    await using web = await connectTo(proxy, "walk", { usesFetch: true });
-    const diff = await new History(web).diff({ prefix: "", since });
-    assertEquals(
-      (await Array.fromAsync(diff.list(), ({ key }) => key)).sort(),
-      keys,
-    );
-    const { reverted, conflicts } = await new History(web).revert({
-      prefix: "",
-      since,
-    });
-    assertEquals([reverted, conflicts], [keys.length, 0]);
-    const pages = await Array.fromAsync(
-      new Admin(web).browse(),
-      ({ nodes }) => nodes,
-    );
-    assertEquals(
-      pages.flat().map(({ key }) => new TextDecoder().decode(key)),
-      keys,
-    );
-    assertEquals(shards, 4);
-  },
+      assertEquals((await events.status()).shards, 2);
+    },
 
-  async "a list in progress keeps its revision"(admin, cluster) {
-    await using events = await create(cluster, "list", { shards: 1 });
-    const keys = Array.from({ length: 1500 }, (_, at) => `${1000 + at}`);
-    await Promise.all(keys.map((key) => events.put(key, "")));
-    const entries = events.list();
-    await entries.next();
-    await admin.databases.split("list", { shards: 2 });
-    await events.deleteRange({ prefix: "" });
-    const rest = await Array.fromAsync(entries, ({ key }) => key);
-    assertEquals(rest, keys.slice(1));
-  },
+    async "a revert, a diff and a tree keep their progress"(admin, cluster) {
+      await using events = await create(cluster, "walk", { shards: 1 });
+      const keys = Array.from({ length: 450 }, (_, at) => `${1000 + at}`);
+      await Promise.all(keys.map((key) => events.put(key, "")));
+      const since = await passedMoment(events);
+      await events.deleteRange({ prefix: "" });
+      // One more shard appears before the second page of each method.
+      const calls: Record<string, number> = { Diff: 0, Revert: 0, Browse: 0 };
+      let shards = 1;
+      await using proxy = proxyOf(cluster, async (method, forward) => {
+        if (method in calls && ++calls[method]! === 2) {
+          await admin.databases.split("walk", { shards: ++shards });
+        }
+        return await forward();
+      });
+      await using web = await connectTo(proxy, "walk", { usesFetch: true });
+      const diff = await new History(web).diff({ prefix: "", since });
+      assertEquals(
+        (await Array.fromAsync(diff.list(), ({ key }) => key)).sort(),
+        keys,
+      );
+      const { reverted, conflicts } = await new History(web).revert({
+        prefix: "",
+        since,
+      });
+      assertEquals([reverted, conflicts], [keys.length, 0]);
+      const pages = await Array.fromAsync(
+        new Admin(web).browse(),
+        ({ nodes }) => nodes,
+      );
+      assertEquals(
+        pages.flat().map(({ key }) => new TextDecoder().decode(key)),
+        keys,
+      );
+      assertEquals(shards, 4);
+    },
 
-  async "leases, locks and listeners go on"(admin, cluster) {
-    await using events = await create(cluster, "holders", { shards: 1 });
-    await using shard = await connectTo(cluster, "holders#0");
-    const checks = await Promise.all([STAYS, LEAVES].flatMap((user) => [
-      holdLease(events, user),
-      waitForLock(events, user, shard),
-      runJob(events, user),
-    ]));
-    await admin.databases.split("holders", { shards: 2 });
-    await Promise.all(checks.map((check) => check()));
-    await new Admin(events).clear();
-    assertEquals(await events.count(), 0);
-  },
+    async "a list in progress keeps its revision"(admin, cluster) {
+      await using events = await create(cluster, "list", { shards: 1 });
+      const keys = Array.from({ length: 1500 }, (_, at) => `${1000 + at}`);
+      await Promise.all(keys.map((key) => events.put(key, "")));
+      const entries = events.list();
+      await entries.next();
+      await admin.databases.split("list", { shards: 2 });
+      await events.deleteRange({ prefix: "" });
+      const rest = await Array.fromAsync(entries, ({ key }) => key);
+      assertEquals(rest, keys.slice(1));
+    },
 
-  async "caches and mirrors show each own write"(admin, cluster) {
-    await using events = await create(cluster, "copies", { shards: 1 });
-    await using other = await connectTo(cluster, "copies");
-    await Promise.all(KEYS.map((key) => events.put(key, "0")));
-    using mirror = await events.mirror("", { staleMsMax: timeoutMs });
-    using part = await events.mirror(`${LEAVES}/`);
-    using cache = events.cache("", { staleMsMax: timeoutMs });
-    await events.put(`${LEAVES}/still`, "");
-    const still = mirror.get(`${LEAVES}/still`);
-    const split = admin.databases.split("copies", { shards: 3 });
-    await Promise.all(KEYS.map((key) =>
-      repeatAcross(split, async () => {
-        const count = String(await events.increment(key));
-        assertEquals(mirror.get(key)?.text(), count);
-        assertEquals((await cache.get(key))?.text(), count);
-        assertEquals(mirror.list().length, KEYS.length + 1);
-      })
-    ));
-    assert(mirror.get(`${LEAVES}/still`) === still, "the mirror was reloaded");
-    await other.deleteRange({ prefix: "" });
-    await eventually("the deletes in all copies", async () => {
-      const cached = await Promise.all(KEYS.map((key) => cache.get(key)));
-      return mirror.list().length + part.list().length === 0 &&
-        cached.every((entry) => entry === null);
-    });
+    async "leases, locks and listeners go on"(admin, cluster) {
+      await using events = await create(cluster, "holders", { shards: 1 });
+      await using shard = await connectTo(cluster, "holders#0");
+      const checks = await Promise.all([STAYS, LEAVES].flatMap((user) => [
+        holdLease(events, user),
+        waitForLock(events, user, shard),
+        runJob(events, user),
+      ]));
+      await admin.databases.split("holders", { shards: 2 });
+      await Promise.all(checks.map((check) => check()));
+      await new Admin(events).clear();
+      assertEquals(await events.count(), 0);
+    },
+
+    async "caches and mirrors show each own write"(admin, cluster) {
+      await using events = await create(cluster, "copies", { shards: 1 });
+      await using other = await connectTo(cluster, "copies");
+      await Promise.all(KEYS.map((key) => events.put(key, "0")));
+      using mirror = await events.mirror("", { staleMsMax: timeoutMs });
+      using part = await events.mirror(`${LEAVES}/`);
+      using cache = events.cache("", { staleMsMax: timeoutMs });
+      await events.put(`${LEAVES}/still`, "");
+      const still = mirror.get(`${LEAVES}/still`);
+      const split = admin.databases.split("copies", { shards: 3 });
+      await Promise.all(KEYS.map((key) =>
+        repeatAcross(split, async () => {
+          const count = String(await events.increment(key));
+          assertEquals(mirror.get(key)?.text(), count);
+          assertEquals((await cache.get(key))?.text(), count);
+          assertEquals(mirror.list().length, KEYS.length + 1);
+        })
+      ));
+      assert(
+        mirror.get(`${LEAVES}/still`) === still,
+        "the mirror was reloaded",
+      );
+      await other.deleteRange({ prefix: "" });
+      await eventually("the deletes in all copies", async () => {
+        const cached = await Promise.all(KEYS.map((key) => cache.get(key)));
+        return mirror.list().length + part.list().length === 0 &&
+          cached.every((entry) => entry === null);
+      });
+    },
   },
-}, { ...ONE_NODE, settings: { tickMs: 10 } });
+  { ...ONE_NODE, settings: { tickMs: 10 } },
+);
 
 /** Calls that each are the first call of a client after the splits. */
 const FIRST_CALLS: readonly ((kv: Client) => Promise<void>)[] = [

@@ -17,11 +17,15 @@ function listWith(group: string): ReturnType<SplitCalls["list"]> {
 /** Asks for two shards. Once the split has begun, `listLater` answers the requests for the list. */
 function splitWith(listLater: SplitCalls["list"]): Promise<void> {
   let begun = 0;
-  return new Splitter("events", {}, {
-    timeoutMs: 1000,
-    list: (limits) => begun === 0 ? listWith("g1") : listLater(limits),
-    begin: () => Promise.resolve(assertEquals(++begun, 1, "a second split")),
-  }).raiseTo(2);
+  return new Splitter(
+    "events",
+    {},
+    {
+      timeoutMs: 1000,
+      list: (limits) => begun === 0 ? listWith("g1") : listLater(limits),
+      begin: () => Promise.resolve(assertEquals(++begun, 1, "a second split")),
+    },
+  ).raiseTo(2);
 }
 
 Deno.test("splitter: a split ends when its database is deleted", async () => {
@@ -47,10 +51,14 @@ Deno.test("splitter: over fetch, a split waits for a shard that moves, and keeps
     new OutcomeUnknownError(new DkvError("OVERLOADED", "The shard moves")),
     denial,
   ];
-  const split = new Splitter("events", {}, {
-    timeoutMs: 1000,
-    list: () => listWith("g1"),
-    begin: () => Promise.reject(errors.shift()),
-  }).raiseTo(2);
+  const split = new Splitter(
+    "events",
+    {},
+    {
+      timeoutMs: 1000,
+      list: () => listWith("g1"),
+      begin: () => Promise.reject(errors.shift()),
+    },
+  ).raiseTo(2);
   assertEquals((await rejectsWith("OUTCOME_UNKNOWN", split)).cause, denial);
 });

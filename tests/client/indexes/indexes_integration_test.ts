@@ -63,11 +63,10 @@ clientSteps("indexes", {
       assertEquals(await queries.count(info, { equals: ["ann"], range }), 2);
       const first = await queries.page(info, { ...ofAnn, limit: 2 });
       const rest = await queries.page(info, { ...ofAnn, cursor: first.cursor });
-      assertEquals([
-        await keysOf(first.entries),
-        await keysOf(rest.entries),
-        rest.cursor,
-      ], [["o/0", "o/3"], ["o/2"], null]);
+      assertEquals(
+        [await keysOf(first.entries), await keysOf(rest.entries), rest.cursor],
+        [["o/0", "o/3"], ["o/2"], null],
+      );
       const { results: [result] } = await new LowLevel(shop).transact({
         then: [{ type: "query", index: named, equals: ["bob"] }],
       });
@@ -89,10 +88,11 @@ clientSteps("indexes", {
       timeoutMs: 60_000,
     });
     for (
-      const [client, allowStale] of [[kv, false], [web, false], [
-        web,
-        true,
-      ]] as const
+      const [client, allowStale] of [
+        [kv, false],
+        [web, false],
+        [web, true],
+      ] as const
     ) {
       await kv.put("o/2099", json(records.at(-1)));
       const found = [];

@@ -48,16 +48,19 @@ Deno.test("lease: a lock that is cut off is lost after its TTL", async () => {
   using time = new FakeTime();
   const lease = leaseOf([], { ttlMs: 3000 });
   const held = { isHeld: true, key: new Uint8Array(1), revision: 2 };
-  await win({
-    name: "q",
-    prefix: new Prefix(""),
-    candidates: {} as KeyValue,
-    leases: {
-      open: () => Promise.resolve(lease),
-      revoke: () => lease.revoke(),
+  await win(
+    {
+      name: "q",
+      prefix: new Prefix(""),
+      candidates: {} as KeyValue,
+      leases: {
+        open: () => Promise.resolve(lease),
+        revoke: () => lease.revoke(),
+      },
+      lock: () => Promise.resolve(held as Awaited<ReturnType<Contest["lock"]>>),
     },
-    lock: () => Promise.resolve(held as Awaited<ReturnType<Contest["lock"]>>),
-  }, {});
+    {},
+  );
   await time.advance(3000);
   assertEquals(lease.signal.reason?.code, "LEASE_NOT_FOUND");
 });

@@ -181,9 +181,12 @@ async function refusesPart(cluster: TestCluster, shop: Shop): Promise<void> {
   const done = await kv.deleteRange(WIDE);
   await passedMoment(kv);
   const { revision } = await kv.put(`${small[0]}a`, "");
-  await cluster.call("node1", "KeyValue.Compact", { revision }, {
-    database: database.partOf(small[0]!),
-  });
+  await cluster.call(
+    "node1",
+    "KeyValue.Compact",
+    { revision },
+    { database: database.partOf(small[0]!) },
+  );
   await rejectsWith("REVISION_COMPACTED", revertDelete(kv, done));
   assertEquals(await kv.count(WIDE), 1);
   // A tenant in another shard can still take back its own part.
@@ -241,11 +244,10 @@ async function stopsMidway(kv: Client): Promise<void> {
   );
   assertEquals([error.noEffect, error.deleted], [false, 4]);
   const { revision, deleted, period } = await kv.deleteRange(ANN);
-  assertEquals([revision, deleted, await cache.get("9")], [
-    undefined,
-    KEYS - 4,
-    null,
-  ]);
+  assertEquals(
+    [revision, deleted, await cache.get("9")],
+    [undefined, KEYS - 4, null],
+  );
   for (const moments of [period!, error.period!]) {
     await new History(kv).revert({ ...ANN, ...moments });
   }
@@ -362,11 +364,10 @@ async function dividesArray(kv: Client): Promise<void> {
     kv.deleteMany(keys),
     kv.put("bob/9", ""),
   ]);
-  assertEquals([revision, deleted, await kv.count({ prefix: "bob/" })], [
-    undefined,
-    KEYS,
-    1,
-  ]);
+  assertEquals(
+    [revision, deleted, await kv.count({ prefix: "bob/" })],
+    [undefined, KEYS, 1],
+  );
 }
 
 async function hasWayBack(cluster: TestCluster, kv: Client): Promise<void> {

@@ -13,10 +13,10 @@ function watched(
   keySpans: Span[],
   { valueSpans = [] as Span[], prefix = "", isAllowed = true } = {},
 ) {
-  return watchedRanges({ keySpans, valueSpans }, {
-    prefix,
-    allows: () => isAllowed,
-  });
+  return watchedRanges(
+    { keySpans, valueSpans },
+    { prefix, allows: () => isAllowed },
+  );
 }
 
 Deno.test("watchedRanges: the keys of a join share the watch of their folder", () => {

@@ -52,9 +52,10 @@ Deno.test("where: nested forms compile for a recursive type, and count their con
     new RecordFilter({ conditions: conditionsOf({ where }) }).leaves.length;
   const search = (points?: number, states?: Task["status"][]) =>
     countOf(and(
-      or({ status: is({ anyOf: ["open"] }) }, {
-        points: is({ gte: 1, not: 3 }),
-      }),
+      or(
+        { status: is({ anyOf: ["open"] }) },
+        { points: is({ gte: 1, not: 3 }) },
+      ),
       {
         points: is({ gte: ifDefined(points) }),
         status: is({ anyOf: ifDefined(states) }),

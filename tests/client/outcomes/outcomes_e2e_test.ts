@@ -16,15 +16,18 @@ import { ROOT_LOGIN, type Scenario, WRITES } from "./writes.ts";
 const REFUSED: Fault = { refuses: "PERMISSION_DENIED" };
 /** Over a socket, only the client repeats a request, after a break. `fetch` does so silently. */
 const FAULTS: Record<"socket" | "fetch", readonly Fault[]> = {
-  socket: [REFUSED, { breaks: true }, { copies: true, breaks: true }, {
-    copies: true,
-    breaks: true,
-    ...REFUSED,
-  }],
-  fetch: [REFUSED, { breaks: true }, { copies: true }, {
-    copies: true,
-    ...REFUSED,
-  }],
+  socket: [
+    REFUSED,
+    { breaks: true },
+    { copies: true, breaks: true },
+    { copies: true, breaks: true, ...REFUSED },
+  ],
+  fetch: [
+    REFUSED,
+    { breaks: true },
+    { copies: true },
+    { copies: true, ...REFUSED },
+  ],
 };
 /** Requests that only read. They can change the outcome of a call only by failing for good. */
 const READS = /\/(List|Get|Count|Locate)\w*$/;

@@ -169,11 +169,14 @@ const UNREADABLE: Record<string, (failure: Error) => unknown> = {
       },
     }),
   "the prototype": (failure) =>
-    new Proxy({}, {
-      getPrototypeOf() {
-        throw failure;
+    new Proxy(
+      {},
+      {
+        getPrototypeOf() {
+          throw failure;
+        },
       },
-    }),
+    ),
 };
 
 for (const [part, unreadable] of Object.entries(UNREADABLE)) {

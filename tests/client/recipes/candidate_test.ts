@@ -49,9 +49,11 @@ class Scene {
           this.#call(limits);
         const sendSpare = () => Promise.resolve(false);
         const calls = { keepAlive, revoke: leases.revoke, sendSpare };
-        return new Lease(calls, { id: 1n, ttlMs, sentMs }, {
-          dependents: new Set(),
-        });
+        return new Lease(
+          calls,
+          { id: 1n, ttlMs, sentMs },
+          { dependents: new Set() },
+        );
       },
       revoke: async (_, limits = {}) => {
         await this.#call(limits);

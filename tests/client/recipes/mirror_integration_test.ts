@@ -79,10 +79,13 @@ clientSteps("mirror", {
         assertEquals([textsOf(mirror), mirror.isStale], [[listed], false]);
         proxy.confirms.resolve();
         await web.put(`${prefix}c`, "own");
-        assertEquals([textsOf(mirror), mirror.isStale], [[
-          writesBetween ? "new" : "old",
-          "own",
-        ], false]);
+        assertEquals(
+          [textsOf(mirror), mirror.isStale],
+          [[
+            writesBetween ? "new" : "old",
+            "own",
+          ], false],
+        );
       }
     }
   },

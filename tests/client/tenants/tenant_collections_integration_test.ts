@@ -103,10 +103,10 @@ clientSteps("tenant collections", {
         "UNIQUE_VIOLATION",
         members.of("acme").put("3", BOB),
       );
-      assertEquals([error.otherKey, error.key], [
-        "acme/member/1",
-        "acme/member/2",
-      ]);
+      assertEquals(
+        [error.otherKey, error.key],
+        ["acme/member/1", "acme/member/2"],
+      );
       for (const tenant of TENANTS.slice(1)) {
         await members.of(tenant).put("3", BOB);
       }

@@ -396,10 +396,13 @@ clientSteps("tenant_queues", {
       holders.push(found.map((message) => message!.holder !== null));
     });
     await eventually("both jobs", () => holders.length === 2);
-    assertEquals([new Set(seen), holders.flat()], [new Set(["bob"]), [
-      true,
-      false,
-    ]]);
+    assertEquals(
+      [new Set(seen), holders.flat()],
+      [new Set(["bob"]), [
+        true,
+        false,
+      ]],
+    );
     assert(errors.some((error) => hasCode(error, "PERMISSION_DENIED")));
     await rejectsWith("PERMISSION_DENIED", own.status());
     await rejectsWith("PERMISSION_DENIED", own.pause());

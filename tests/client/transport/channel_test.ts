@@ -212,9 +212,11 @@ test("no call is lost when the server sends GOAWAY", async () => {
 test("errors name the node and the reason", async () => {
   const respondWith = (...trailers: string[]) => ({
     respond: (stream: Stream, { http2 }: Connection) =>
-      http2.sendHeaders(stream, {
-        constant: [":status", "200", ...trailers],
-      }, { isEnd: true }),
+      http2.sendHeaders(
+        stream,
+        { constant: [":status", "200", ...trailers] },
+        { isEnd: true },
+      ),
   });
   const cases: [string[], ErrorCode, RegExp][] = [
     [["grpc-status", "0"], "UNREACHABLE", /^Cannot reach .*: the response is/],

@@ -127,11 +127,10 @@ clientSteps("fetch", {
     const url = `http://127.0.0.1:${proxy.addr.port}`;
     await using web = await connect(url, { lazy: true });
     order.push(`value ${(await web.get("lazy"))?.text()}`);
-    assertEquals([...new Set(order)], [
-      "get answered",
-      "status answered",
-      "value 1",
-    ]);
+    assertEquals(
+      [...new Set(order)],
+      ["get answered", "status answered", "value 1"],
+    );
   },
 
   async "a lazy client's first get fails like its search, on both transports"(
@@ -188,9 +187,12 @@ clientSteps("fetch", {
 
   async "no option for TLS is ignored"(_, { addresses: [address] }) {
     for (
-      const [scheme, tls] of [["http", true], ["https", {
-        servername: "a",
-      }]] as const
+      const [scheme, tls] of [
+        ["http", true],
+        ["https", {
+          servername: "a",
+        }],
+      ] as const
     ) {
       const connecting = connect(`${scheme}://${address}`, { tls, lazy: true });
       await rejectsWith("CONFIG_INVALID", connecting);

@@ -178,11 +178,12 @@ test("the refusal behind an old line says what a script can do, and spares a lon
 });
 
 for (
-  const [kind, call, bytesMin] of [["pages", page, 5000], ["puts", put, 1500], [
-    "transactions",
-    transaction,
-    11_000,
-  ], ["updates", update, 5000]] as const
+  const [kind, call, bytesMin] of [
+    ["pages", page, 5000],
+    ["puts", put, 1500],
+    ["transactions", transaction, 11_000],
+    ["updates", update, 5000],
+  ] as const
 ) {
   test(`the memory of waiting ${kind} is limited, and the admitted ones succeed`, async (scene) => {
     scene.perTick = 1000;

@@ -158,9 +158,11 @@ clusterTest(
           cluster.address(nodes[0]!),
           ETCD_API,
         );
-        await etcd.unary("KV.Compact", { revision, physical: true }, {
-          metadata: { "dkv-database": "plain" },
-        });
+        await etcd.unary(
+          "KV.Compact",
+          { revision, physical: true },
+          { metadata: { "dkv-database": "plain" } },
+        );
       },
     });
     assertEquals(compacted, await liveKeys(clients));

@@ -112,9 +112,11 @@ async function checkUsers(
   const { token } = await logIn("root", "secret");
   for (const name of Object.keys(ODD_HASHES)) {
     await assertRejects(() => logIn(name, "old"), Error, "invalid user ID");
-    await target.unary("Auth.UserChangePassword", { name, password: "new" }, {
-      metadata: { token },
-    });
+    await target.unary(
+      "Auth.UserChangePassword",
+      { name, password: "new" },
+      { metadata: { token } },
+    );
     await logIn(name, "new");
   }
 }

@@ -184,10 +184,10 @@ directoryTest(
       await encoded(incrementalSection(replica, since), header),
     );
     const saved = described(await savedRows(directory));
-    assertEquals([saved.length, saved], [
-      length,
-      described(storedRows(replica)),
-    ]);
+    assertEquals(
+      [saved.length, saved],
+      [length, described(storedRows(replica))],
+    );
   },
 );
 

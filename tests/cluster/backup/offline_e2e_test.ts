@@ -184,10 +184,10 @@ clusterTest(
     // The newest copy of g1 has deleted them, but a copy from before both splits hasn't.
     const mixed = await save(data, old);
     const values = await ownedValues(mixed.databases[1]!);
-    assertEquals([mixed.missing, Object.keys(values).length], [
-      [],
-      keys.length,
-    ]);
+    assertEquals(
+      [mixed.missing, Object.keys(values).length],
+      [[], keys.length],
+    );
     assertEquals(new Set(Object.values(values)), new Set(["old", "new"]));
     assertMatch(mixed.warnings.join(), /events#2 may lack writes after /);
 

@@ -95,8 +95,11 @@ needs(
           const since = store.state;
           for (const requests of entries) {
             for (const replica of [one, other]) replica.apply(requests);
-            const leases = Array.from(store.leases.rows(), ({ lease: id }) =>
-              `${id} ${store.timers.leaseInfo(id)!.remainingMs}`);
+            const leases = Array.from(
+              store.leases.rows(),
+              ({ lease: id }) =>
+                `${id} ${store.timers.leaseInfo(id)!.remainingMs}`,
+            );
             if (round > 0) {
               moments.push({ ...store.state, leases });
             }
@@ -120,9 +123,7 @@ needs(
           assertEquals(group.newestRevision, store.revision);
           const saved = (await Array.fromAsync(group.leases())).flat().map((
             { lease, remainingMs },
-          ) =>
-            `${lease} ${remainingMs}`
-          );
+          ) => `${lease} ${remainingMs}`);
           assertEquals(saved.sort(), leases.sort());
         }
         for (let at = baseRevision; at <= store.revision; at++) {
@@ -410,11 +411,10 @@ Deno.test("backup/timeline: keeps the times of all revisions in the history, how
   using replica = new Replica();
   for (let count = 0; count < 2000; count++) replica.apply([put("a", "")]);
   const firstIndexAfter = (keptAfterRevision: number) => {
-    replica.rows.pruneTimeline({
-      revision: 0,
-      timeMs: Infinity,
-      keptAfterRevision,
-    }, { hasQuota: true });
+    replica.rows.pruneTimeline(
+      { revision: 0, timeMs: Infinity, keptAfterRevision },
+      { hasQuota: true },
+    );
     return replica.rows.timelineAfter(0)!.afterIndex;
   };
   assertEquals(firstIndexAfter(1), 0);

@@ -168,14 +168,17 @@ export async function sendRestore(
   },
 ): Promise<void> {
   const databases = backup.databases.filter(({ name }) => name === "default");
-  await restoreBackup({ ...backup, databases }, {
-    connect: () =>
-      Promise.resolve({
-        send: (step) => Promise.try(send, step).then(() => progressOf(store)),
-        [Symbol.asyncDispose]: () => Promise.resolve(),
-      }),
-    revision: revisionAfter(backup, nowMs),
-    enablesAuthentication: false,
-    onProgress() {},
-  });
+  await restoreBackup(
+    { ...backup, databases },
+    {
+      connect: () =>
+        Promise.resolve({
+          send: (step) => Promise.try(send, step).then(() => progressOf(store)),
+          [Symbol.asyncDispose]: () => Promise.resolve(),
+        }),
+      revision: revisionAfter(backup, nowMs),
+      enablesAuthentication: false,
+      onProgress() {},
+    },
+  );
 }

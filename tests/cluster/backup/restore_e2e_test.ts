@@ -75,14 +75,19 @@ async function save(path: string) {
       Array.from({ length: KEYS }, (_, at) => kv.put(`k${at}`, VALUE)),
     );
   }
-  await source.call("node1", "KeyValue.Put", {
-    key: btoa("large"),
-    value: new Uint8Array(LARGE_BYTES),
-  }, { timeoutMs: 30_000 });
+  await source.call(
+    "node1",
+    "KeyValue.Put",
+    { key: btoa("large"), value: new Uint8Array(LARGE_BYTES) },
+    { timeoutMs: 30_000 },
+  );
   const users = new Users(root);
-  await source.call("node1", "Users.ChangeUsers", { addUser: ROOT }, {
-    timeoutMs: 30_000,
-  });
+  await source.call(
+    "node1",
+    "Users.ChangeUsers",
+    { addUser: ROOT },
+    { timeoutMs: 30_000 },
+  );
   await users.add("ann");
   await users.grantRole("root", "root");
   await users.enableAuth();
@@ -155,10 +160,10 @@ async function assertHidden(cluster: TestCluster): Promise<void> {
   }
   await using kv = await open(cluster);
   const { databases, restoring } = await kv.databases.list();
-  assertEquals([databases.length, restoring], [
-    1,
-    KINDS.map(({ name }) => name),
-  ]);
+  assertEquals(
+    [databases.length, restoring],
+    [1, KINDS.map(({ name }) => name)],
+  );
   const { code, out } = await runOn(cluster, "status", "--wait", "1ms");
   assertEquals(code, EXIT.unavailable, out);
   assertMatch(out, /^node\d: .*dkv restore/);

@@ -70,10 +70,10 @@ interface FullBackup {
 async function checkFullBackup({ path, round }: FullBackup): Promise<void> {
   const backup = await openBackup(path);
   const values = await savedValues(backup);
-  assertEquals([backup.warnings, Object.keys(values).length], [
-    [],
-    KEYS.length,
-  ]);
+  assertEquals(
+    [backup.warnings, Object.keys(values).length],
+    [[], KEYS.length],
+  );
   assertGreater(Math.min(...Object.values(values).map(Number)), round - 1);
 }
 

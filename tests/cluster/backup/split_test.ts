@@ -156,10 +156,10 @@ directoryTest(
     const afterSplit = parent.store.state;
     assertEquals(await valuesAt(early), database.moments.at(-1)!.values);
     const { end: cursor, name } = early.heads.get("g2")!;
-    assertEquals([name, cursor.appliedIndex], [
-      "events#1",
-      beforeSplit.appliedIndex,
-    ]);
+    assertEquals(
+      [name, cursor.appliedIndex],
+      ["events#1", beforeSplit.appliedIndex],
+    );
 
     database.write("after the split");
     database.trim();

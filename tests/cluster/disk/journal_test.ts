@@ -832,11 +832,10 @@ Deno.test("journal: a removed group keeps no segments, and its records don't com
   const again = openJournal(segments);
   assertEquals(again.unopened, ["g1"]);
   const log = again.open("g1", mark);
-  assertEquals([log.lastIndex, log.term(1), log.hardStateAt(Infinity)], [
-    1,
-    7,
-    null,
-  ]);
+  assertEquals(
+    [log.lastIndex, log.term(1), log.hardStateAt(Infinity)],
+    [1, 7, null],
+  );
   assertEquals(again.unopened, []);
 });
 

@@ -77,10 +77,10 @@ smallDisksTest(
       "--json",
     );
     assertEquals(reclaimed.code, 0, reclaimed.err);
-    assertEquals([JSON.parse(reclaimed.out).deleted, await kv.count()], [
-      left,
-      0,
-    ]);
+    assertEquals(
+      [JSON.parse(reclaimed.out).deleted, await kv.count()],
+      [left, 0],
+    );
     await eventually("writes succeed", () => kv.put("a", ""), TIMEOUT_MS);
   },
 );

@@ -1654,10 +1654,11 @@ Deno.test("group: a refused membership change fails at once, with the reason", a
       addresses: { ofMember: () => undefined, confirm: () => {} },
       mayReach: () => true,
     });
-    const promotion = membership.change("n4", { type: "promote" }, {
-      timeoutMs: 60_000,
-      isOver: () => false,
-    });
+    const promotion = membership.change(
+      "n4",
+      { type: "promote" },
+      { timeoutMs: 60_000, isOver: () => false },
+    );
     const refused = assertRejects(
       () => promotion,
       DkvError,
@@ -1890,7 +1891,7 @@ Deno.test("group: renewals shorten the timeline only with a quota of bytes", () 
   const hasGrant = ({ member }: Group) =>
     world.disks.get(member)!.rows
       .searchTimeline((point) => point.appliedIndex > grantIndex).before !==
-      null;
+    null;
   assertEquals([leader, limited!].map(hasGrant), [true, false]);
 });
 
@@ -2192,11 +2193,10 @@ Deno.test("group: the retry of the delete that has taken the last room gets its 
   for (const member of MEMBERS) world.full.add(member);
   world.deleteRoom.set(leader.member, 0);
   world.tick(30);
-  assertEquals([send(leader, 1), send(follower, 1), send(leader, 2)], [
-    "done",
-    "done",
-    "DISK_FULL",
-  ]);
+  assertEquals(
+    [send(leader, 1), send(follower, 1), send(leader, 2)],
+    ["done", "done", "DISK_FULL"],
+  );
 });
 
 Deno.test("group: only a replica with a full disk merges its key index for a few deleted keys", () => {

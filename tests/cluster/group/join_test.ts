@@ -104,10 +104,10 @@ Deno.test("join: a node that was invited by address joins under its own name", (
 Deno.test("join: a member that lost its disk does not use up an invitation by address", () => {
   const moved = changeConfiguration(THREE, {
     addLearners: [UNNAMED],
-    places: [{ member: UNNAMED, address: ADDRESS }, {
-      member: "node3",
-      address: "127.0.0.1:33",
-    }],
+    places: [
+      { member: UNNAMED, address: ADDRESS },
+      { member: "node3", address: "127.0.0.1:33" },
+    ],
   });
   assertEquals(joinChange(moved, from("node3/7f3a", ADDRESS)), {
     addLearners: ["node3/7f3a"],

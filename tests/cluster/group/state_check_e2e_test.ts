@@ -37,9 +37,12 @@ async function findsLost(
       .then(({ kvs }) => kvs.length > 0),
   ]);
   // Without an operation it is a read, and with one it goes through the log.
-  const transactions = [[], [{
-    request_delete_range: { key: bytes("lost/other") },
-  }]].map((failure) =>
+  const transactions = [
+    [],
+    [{
+      request_delete_range: { key: bytes("lost/other") },
+    }],
+  ].map((failure) =>
     etcd.unary<{ succeeded: boolean }>("KV.Txn", { compare, failure }, options)
       .then(({ succeeded }) => succeeded)
   );

@@ -62,10 +62,12 @@ clusterTest(
     const leader = await cluster.leader();
     const [missing = "", other = ""] = await cluster.followers();
     cluster.isolate(missing);
-    await cluster.call(leader, "Cluster.ChangeMembers", {
-      nodeId: missing,
-      remove: true,
-    }, { timeoutMs: 30_000 });
+    await cluster.call(
+      leader,
+      "Cluster.ChangeMembers",
+      { nodeId: missing, remove: true },
+      { timeoutMs: 30_000 },
+    );
     cluster.reconnect(missing);
     await stops(cluster, missing);
     const { text } = await cluster.page(leader, "/metrics");

@@ -17,10 +17,11 @@ const EMPTY: StartingNode = {
   hasSeenData: false,
   seen: new Map(),
 };
-const INITIAL_MEMBERS = new Map([["node1", "aa"], ["node2", "bb"], [
-  "node3",
-  "cc",
-]]);
+const INITIAL_MEMBERS = new Map([
+  ["node1", "aa"],
+  ["node2", "bb"],
+  ["node3", "cc"],
+]);
 const MEMBER: StartingNode = {
   ...EMPTY,
   member: {

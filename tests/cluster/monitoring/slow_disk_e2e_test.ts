@@ -36,7 +36,7 @@ clusterTest(
         await write();
         return await metric("dkv_disk_slow") === 1 &&
           await metric("dkv_groups_led") +
-                await metric("etcd_server_is_leader") === 0;
+              await metric("etcd_server_is_leader") === 0;
       }, 60_000);
       await eventually(
         `${slow} logs that its disk is slow`,

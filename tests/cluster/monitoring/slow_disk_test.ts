@@ -66,10 +66,10 @@ Deno.test("slow disk: a single stall causes a warning, but the node may still le
   const { disk, run, hangsIn } = newDisk();
   assertEquals(hangsIn(3000), false);
   run(1, 3000);
-  assertEquals([disk.warning, disk.isSlow], [
-    "its disk has stalled for 3000 ms",
-    false,
-  ]);
+  assertEquals(
+    [disk.warning, disk.isSlow],
+    ["its disk has stalled for 3000 ms", false],
+  );
   run(1000, 1);
   assertEquals(disk.warning, "");
 });

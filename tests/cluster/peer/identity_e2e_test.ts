@@ -215,10 +215,10 @@ directoryTest(
     again.close();
     assertEquals(new KnownMembers(directory).positionOf("aa"), 5);
     again.bootstrap(new Map([["node1", "dd"], ["node2", "ee"]]));
-    assertEquals([...new KnownMembers(directory).founders], [
-      ["node1", "dd"],
-      ["node2", "ee"],
-    ]);
+    assertEquals(
+      [...new KnownMembers(directory).founders],
+      [["node1", "dd"], ["node2", "ee"]],
+    );
     for (const text of ["", "[]", "null", '{"node2":1}', '{"node2":""}']) {
       Deno.writeTextFileSync(`${directory}/peers.json`, text);
       assertRefuses(() => new KnownMembers(directory), {

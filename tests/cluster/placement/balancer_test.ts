@@ -189,10 +189,12 @@ Deno.test("balancer: the new disk of a draining node gets only the replicas that
 
 Deno.test("balancer: many small replicas are repaired at once, but only two large ones", () => {
   for (
-    const [bytes, copies] of [[65_536, 64], [8 * MIB, 8], [900 * MIB, 2], [
-      0,
-      2,
-    ]] as const
+    const [bytes, copies] of [
+      [65_536, 64],
+      [8 * MIB, 8],
+      [900 * MIB, 2],
+      [0, 2],
+    ] as const
   ) {
     const cluster = clusterOf({ nodes: 3, groups: 0 });
     addDatabase(cluster, { groups: 64, bytes });
@@ -384,9 +386,12 @@ Deno.test("balancer: any cluster settles with the replicas apart, also after a n
 
 Deno.test("balancer: leaders go to their place and stay there, and replicas stay in three zones", () => {
   for (
-    const [leaderPlace, leaders] of [["b", ["b1", "b2"]], ["c2", [
-      "c2",
-    ]]] as const
+    const [leaderPlace, leaders] of [
+      ["b", ["b1", "b2"]],
+      ["c2", [
+        "c2",
+      ]],
+    ] as const
   ) {
     const cluster = new ModelCluster({ seed: 1 });
     for (const host of ["a1", "a2", "b1", "b2", "c1", "c2"]) {

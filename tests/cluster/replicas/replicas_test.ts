@@ -136,7 +136,7 @@ Deno.test("replicas: a replica that needs a copy counts on no node, under any le
   c.takesCopies = false;
   until(() =>
     (group.leader?.group?.core.firstIndex ?? 0) >
-      group.on(c).group!.core.lastIndex + 20
+    group.on(c).group!.core.lastIndex + 20
   );
   c.space = "enough";
   group.leader!.whenAvailable((leader) => leader.leadership.request(null));

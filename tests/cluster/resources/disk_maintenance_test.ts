@@ -134,11 +134,11 @@ Deno.test("disk maintenance: many replicas together keep only a share of the mem
     run(5000, 1);
     return replicas.map(({ disk }) => disk.isCommitDue);
   };
-  assertEquals([1, 4, 4].map(dueAfterAdding), [[false], [false, false], [
-    false,
-    true,
-    true,
-  ]]);
+  assertEquals([1, 4, 4].map(dueAfterAdding), [
+    [false],
+    [false, false],
+    [false, true, true],
+  ]);
   for (const { disk } of replicas) disk.close();
 });
 

@@ -91,11 +91,10 @@ Deno.test("verification: a worker that fails stops nothing, but the pass becomes
   const { a, b, verification, runFor } = scene();
   a.error = new DkvError("INTERNAL", "no thread");
   runFor(2 * INTERVAL_MS + 1000);
-  assertEquals([a.isGone, b.reads, verification.state.isOverdue], [
-    false,
-    2,
-    true,
-  ]);
+  assertEquals(
+    [a.isGone, b.reads, verification.state.isOverdue],
+    [false, 2, true],
+  );
   a.error = null;
   runFor(INTERVAL_MS);
   assertEquals(verification.state.isOverdue, false);
@@ -110,9 +109,8 @@ Deno.test("verification: a repair waits for a majority, and happens only if dama
   a.error = null;
   a.hasMajorityWithout = b.hasMajorityWithout = true;
   runFor(10_000);
-  assertEquals([verification.state.damaged, a.isGone, b.isGone], [
-    [],
-    false,
-    true,
-  ]);
+  assertEquals(
+    [verification.state.damaged, a.isGone, b.isGone],
+    [[], false, true],
+  );
 });

@@ -45,9 +45,12 @@ async function connectAsAnn(
   const options = { database: "cache", timeoutMs: 30_000 };
   const users = new Users(root);
   await users.addRole("cache");
-  await users.grantPermission("cache", access, { prefix: "" }, {
-    database: "cache",
-  });
+  await users.grantPermission(
+    "cache",
+    access,
+    { prefix: "" },
+    { database: "cache" },
+  );
   await users.grantRole(ANN.user, "cache");
   const tls = { ca: cluster.tls!.ca };
   return await connect(cluster.addresses, { ...options, ...ANN, tls });

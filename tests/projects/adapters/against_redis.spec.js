@@ -202,11 +202,10 @@ describe.each(["default", "sharded"])("the database %s", (database) => {
       set: (keyv, key, n) => keyv.set(key, { n, bytes: Buffer.of(n) }),
       setFor: (keyv, key, n) => keyv.set(key, n, n * HOUR_MS),
       setMany: async (keyv, key, n) =>
-        void await keyv.setMany([{ key, value: n }, {
-          key: "c",
-          value: n,
-          ttl: HOUR_MS,
-        }]),
+        void await keyv.setMany([
+          { key, value: n },
+          { key: "c", value: n, ttl: HOUR_MS },
+        ]),
       get: (keyv, key) => keyv.get(key),
       getMany: (keyv) => keyv.getMany(KEYS),
       has: (keyv, key) => keyv.has(key),

@@ -104,10 +104,10 @@ for (let number = 1; number <= 42; number++) await send(ann, number);
 // A wrong password, and another site, get nothing.
 await logIn(bob, { name: " Ann", password: "wrong horse" });
 await bob.getByText("Wrong name or password.").waitFor();
-assertEquals([
-  await statusOfUpgrade(url),
-  await statusOfUpgrade("http://other.test"),
-], [101, 401]);
+assertEquals(
+  [await statusOfUpgrade(url), await statusOfUpgrade("http://other.test")],
+  [101, 401],
+);
 
 await logIn(bob, { name: "bob" });
 await assertShows(bob, [23, 42]);

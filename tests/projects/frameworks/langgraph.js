@@ -36,9 +36,12 @@ assert.deepEqual((await newGraph().getState(thread)).next, ["review"]);
 const result = await newGraph().invoke(new Command({ resume: "yes" }), thread);
 assert.deepEqual(result, { text: "draft 1", verdict: "yes" });
 const history = await Array.fromAsync(newGraph().getStateHistory(thread));
-assert.deepEqual(history.map(({ next }) => next), [[], ["review"], ["draft"], [
-  START,
-]]);
+assert.deepEqual(history.map(({ next }) => next), [
+  [],
+  ["review"],
+  ["draft"],
+  [START],
+]);
 
 await new DkvSaver({ client }).deleteThread("1");
 assert.deepEqual((await newGraph().getState(thread)).values, {});

@@ -132,11 +132,10 @@ async function collections(kv) {
     expect((await all(users.in(tx).by("age").list({ equals: 32 }))).length, 2);
   });
   const [{ value }] = await all(users.by("age").list({ equals: 32 }));
-  expect([value.born.getTime(), `${value.id}`, value.photo.length], [
-    5,
-    "7",
-    5,
-  ]);
+  expect(
+    [value.born.getTime(), `${value.id}`, value.photo.length],
+    [5, "7", 5],
+  );
   expect((await kv.indexes.list()).length, 1);
 }
 
@@ -166,10 +165,10 @@ async function copies(kv) {
   const mirror = await kv.mirror("", { staleMsMax: 60_000 });
   expect(await cache.get("a"), null);
   await kv.put("a", "new");
-  expect([(await cache.get("a")).text(), mirror.get("a").text()], [
-    "new",
-    "new",
-  ]);
+  expect(
+    [(await cache.get("a")).text(), mirror.get("a").text()],
+    ["new", "new"],
+  );
   cache.close();
   mirror.close();
 }

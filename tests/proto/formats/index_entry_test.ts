@@ -146,9 +146,10 @@ Deno.test("index entries: bounds select the same values in both directions", () 
   const selectorFor = (field: string) => {
     const positions = texts.map((text) => tuplesIn(`{"n":${text}}`, field)[0]!);
     return (filter: Omit<Filter, "equals">) => {
-      const { start, end } = rangesOf({ equals: [], ...filter }, {
-        fields: [field],
-      })[0]!;
+      const { start, end } = rangesOf(
+        { equals: [], ...filter },
+        { fields: [field] },
+      )[0]!;
       return ["", "\xff\xff"].flatMap((key) =>
         texts.filter((_, at) =>
           positions[at] + key >= start && positions[at] + key < end
@@ -227,9 +228,10 @@ Deno.test("index entries: a refusal names the field", () => {
 Deno.test("index entries: a range with one bound stays within the type of that bound", () => {
   const values = [null, true, { $numberDouble: "NaN" }, 1, 2, 3, "a"];
   const select = (bounds: { start?: string; end?: string }) => {
-    const range = rangesOf({ equals: ['"k"'], ...bounds }, {
-      fields: ["a", "b"],
-    })[0]!;
+    const range = rangesOf(
+      { equals: ['"k"'], ...bounds },
+      { fields: ["a", "b"] },
+    )[0]!;
     return ["j", "k", "kk"].flatMap((first) =>
       values.filter((value) => {
         const position = tuple(first, value) + "\xff";

@@ -18,12 +18,17 @@ import "../../harness/seed.ts";
 const scalar = fc.constantFrom<unknown>(
   ...[null, true, -1, 1, 2.5, "", "x", { $numberLong: "1" }],
   ...[{ $date: "2026-01-01T00:00:00Z" }, { $numberDouble: "NaN" }],
-  ...["\uffff", "😀", { $numberDecimal: "2.50" }, {
-    $numberDecimal: "2.5000000000000000001",
-  }],
-  ...[1e21, { $bigint: "1000000000000000000000" }, {
-    $bigint: "1000000000000000000001",
-  }],
+  ...[
+    "\uffff",
+    "😀",
+    { $numberDecimal: "2.50" },
+    { $numberDecimal: "2.5000000000000000001" },
+  ],
+  ...[
+    1e21,
+    { $bigint: "1000000000000000000000" },
+    { $bigint: "1000000000000000000001" },
+  ],
 );
 const { record } = fc.letrec<Record<"record" | "value", unknown>>((tie) => ({
   value: fc.oneof(

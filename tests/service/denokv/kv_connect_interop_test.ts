@@ -359,11 +359,11 @@ async function underLoad(
   );
   await Promise.all(watchers.map((one) => one.printed('["first",null]')));
   await fault();
-  await performReadable(url, ["set", ["w", 1], "later"], [
-    "set",
-    ["w", 2],
-    "end",
-  ]);
+  await performReadable(
+    url,
+    ["set", ["w", 1], "later"],
+    ["set", ["w", 2], "end"],
+  );
   for (const { output } of watchers) {
     assertEquals(lastLine(await output), '["later","end"]');
   }
@@ -530,10 +530,11 @@ const FAULTS: Steps = {
     }, { watch: { url: cluster.httpUrl("node1"), clients: ["builtin"] } }),
 };
 
-clusterSteps("kv connect: all clients", { kvConnect: {} }, {
-  ...FEATURES,
-  ...FAULTS,
-});
+clusterSteps(
+  "kv connect: all clients",
+  { kvConnect: {} },
+  { ...FEATURES, ...FAULTS },
+);
 
 /** Starts a write that the leader cannot commit, because the other nodes are frozen. */
 async function stuckWrite(

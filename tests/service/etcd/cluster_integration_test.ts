@@ -67,9 +67,11 @@ async function locks(cluster: TestCluster, client: EtcdClient): Promise<void> {
   const [a, b, c] = await Promise.all([client, client, client].map(grant));
   const first = await client.call("Lock.Lock", { name, lease: a });
   const abort = new AbortController();
-  const third = client.tryCall("Lock.Lock", { name, lease: c }, {
-    signal: abort.signal,
-  });
+  const third = client.tryCall(
+    "Lock.Lock",
+    { name, lease: c },
+    { signal: abort.signal },
+  );
   const waiting = client.call("Lock.Lock", { name, lease: b });
   let isHeld = false;
   void waiting.then(() => isHeld = true);

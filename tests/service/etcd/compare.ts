@@ -221,7 +221,7 @@ function alignTtl(outcomes: unknown[], elapsedMs: number): void {
   if (Number(l.TTL) < 0 || Number(r.TTL) < 0) return;
   if (
     Math.abs(Number(l.TTL) - Number(r.TTL)) <=
-      TTL_SECONDS_APART_MAX + elapsedMs / 1000
+    TTL_SECONDS_APART_MAX + elapsedMs / 1000
   ) {
     l.TTL = r.TTL;
   }

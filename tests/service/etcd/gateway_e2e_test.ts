@@ -149,10 +149,10 @@ clusterTest(
     const [, , canceled, , changed, { error }] = chunksOf(
       await watch.until(/\r\n0\r\n\r\n$/),
     );
-    assertEquals([canceled.result.watch_id, canceled.result.canceled], [
-      "1",
-      true,
-    ]);
+    assertEquals(
+      [canceled.result.watch_id, canceled.result.canceled],
+      ["1", true],
+    );
     assertEquals(atob(changed.result.events[0].kv.value).length, value.length);
     assertEquals([error.code, error.grpc_code, error.http_code], [14, 14, 503]);
   },
@@ -190,9 +190,12 @@ clusterTest(
     const users = new Users(admin);
     await users.add("ann", "secret", { database: "orders" });
     await users.addRole("clerk");
-    await users.grantPermission("clerk", "readWrite", { prefix: "" }, {
-      database: "orders",
-    });
+    await users.grantPermission(
+      "clerk",
+      "readWrite",
+      { prefix: "" },
+      { database: "orders" },
+    );
     await users.grantRole("ann", "clerk");
     await Promise.all([orders.leaderOf("k"), events.leaderOf("k")]);
     // The groups must have different terms.

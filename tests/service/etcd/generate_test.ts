@@ -58,9 +58,12 @@ needs(["read"], "etcd/generate: uses every field of every request", () => {
   }
   assertEquals([...unused.grpc], []);
   // gateway_e2e_test.ts sends these.
-  assertEquals([...unused.json], [
-    "WatchRequest.cancel_request",
-    "WatchCancelRequest.watch_id",
-    "WatchRequest.progress_request",
-  ]);
+  assertEquals(
+    [...unused.json],
+    [
+      "WatchRequest.cancel_request",
+      "WatchCancelRequest.watch_id",
+      "WatchRequest.progress_request",
+    ],
+  );
 });

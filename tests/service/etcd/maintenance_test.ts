@@ -18,13 +18,10 @@ needs(
     const services = startSingle();
     const value = new Uint8Array(LIMITS.listPageBytes);
     for (let at = 0; at < PAGES; at++) {
-      await services.service.write({
-        type: "put",
-        key: `k${at}`,
-        value,
-        lease: 0n,
-        returnPrevious: false,
-      }, { caller: TRUSTED, writeId: null, timeoutMs: null });
+      await services.service.write(
+        { type: "put", key: `k${at}`, value, lease: 0n, returnPrevious: false },
+        { caller: TRUSTED, writeId: null, timeoutMs: null },
+      );
     }
     await using server = await serve(services);
     using client = await EtcdClient.open(server.address);

@@ -193,9 +193,12 @@ clusterTest(
     await users.add("root", password);
     await users.add("bob", password);
     await users.addRole("shop");
-    await users.grantPermission("shop", "readWrite", { prefix: "" }, {
-      database: "shop",
-    });
+    await users.grantPermission(
+      "shop",
+      "readWrite",
+      { prefix: "" },
+      { database: "shop" },
+    );
     await users.grantRole("bob", "shop");
     await users.enableAuth();
     using client = await GrpcClient.open(cluster.address("node1"), {
@@ -203,10 +206,10 @@ clusterTest(
       protos: [...ETCD_API.protos!, "kvstore.proto"],
     });
     const token = await logIn(client, "bob");
-    const grants: Case[] = [["Lease.LeaseGrant", { TTL: 60 }], [
-      "KeyValue.Grant",
-      { ttl_ms: 60_000 },
-    ]];
+    const grants: Case[] = [
+      ["Lease.LeaseGrant", { TTL: 60 }],
+      ["KeyValue.Grant", { ttl_ms: 60_000 }],
+    ];
     const others: Case[] = [
       ["KV.Txn", {}],
       ["Auth.Authenticate", { name: "bob", password }],

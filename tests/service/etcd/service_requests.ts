@@ -13,7 +13,8 @@ export type ServiceCall = `${
   | "Cluster"
   | "Maintenance"
   | "Lock"
-  | "Election"}.${string}`;
+  | "Election"
+}.${string}`;
 
 /** Random parts of requests, which `generate.ts` also uses. */
 export interface Parts {

@@ -44,10 +44,13 @@ async function checkNetEtcd(address: string, database: string): Promise<void> {
   const headers = { "dkv-database": database };
   const client = new ChunkClient(`http://${address}`, { headers });
   const range = { key: bytes("hosts/"), range_end: bytes("hosts0") };
-  const sizes = [[300, 13], [600, 13], [10_000, 13], [100, 1000], [
-    300,
-    10_000,
-  ]] as const;
+  const sizes = [
+    [300, 13],
+    [600, 13],
+    [10_000, 13],
+    [100, 1000],
+    [300, 10_000],
+  ] as const;
   for (const [count, valueBytes] of sizes) {
     const value = "v".repeat(valueBytes);
     for (let at = 0; at < count; at += 100) {

@@ -259,9 +259,11 @@ kindsTest(
 
 async function compactHistory(rpc: Rpc, metadata = {}): Promise<void> {
   const put = () =>
-    rpc.call<{ revision: string }>("KeyValue.Put", { key, value }, {
-      metadata,
-    });
+    rpc.call<{ revision: string }>(
+      "KeyValue.Put",
+      { key, value },
+      { metadata },
+    );
   await Promise.all([put(), put()]);
   const { revision } = await put();
   await rpc.call("KeyValue.Compact", { revision }, { metadata });

@@ -15,9 +15,12 @@ kindsTest(
     await using root = await database.connect();
     const users = new Users(root);
     await users.addRole(name);
-    await users.grantPermission(name, "read", { prefix: "a/" }, {
-      database: name,
-    });
+    await users.grantPermission(
+      name,
+      "read",
+      { prefix: "a/" },
+      { database: name },
+    );
     await users.add(name, password);
     await users.grantRole(name, name);
     await using kv = await database.connect({

@@ -158,10 +158,11 @@ Deno.test("pipeline codec: an invalid operation keeps its id, and spares its nei
   const invalid = nested(OPERATIONS, Uint8Array.of(...withEmptyStep, 8, 2));
   const request = Uint8Array.of(...valid, ...invalid, ...valid);
   const { operations } = readReceivedRequest(new Reader(request));
-  assertEquals(operations.map((one) => [one.id, "error" in one]), [[1, false], [
-    2,
-    true,
-  ], [1, false]]);
+  assertEquals(operations.map((one) => [one.id, "error" in one]), [
+    [1, false],
+    [2, true],
+    [1, false],
+  ]);
   const error = new DkvError("AUTH_REQUIRED", "");
   assertEquals(readOperationIds(request, error), [1, 2, 1]);
   assert(readOperationIds(repeat(valid, LIMITS.pipelineInFlightMax), error));

@@ -61,10 +61,11 @@ kindsTest(
       tls: cluster.tls,
     });
     const putDuplicate = (client: GrpcClient, method: string) =>
-      client.unary<never>(method, {
-        key: encoder.encode("u/c"),
-        value: encoder.encode('{"n":1}'),
-      }, { metadata: { "dkv-database": database.partOf("u/c") } })
+      client.unary<never>(
+        method,
+        { key: encoder.encode("u/c"), value: encoder.encode('{"n":1}') },
+        { metadata: { "dkv-database": database.partOf("u/c") } },
+      )
         .catch((error: ServiceError) => error);
     const { code, details } = await putDuplicate(etcd, "KV.Put");
     assertEquals(code, ALREADY_EXISTS);
@@ -88,9 +89,11 @@ kindsTest(
 
     if (database.parts.length === 1) return;
     const everywhere = { prefix: encoder.encode("u"), name, fields: ["n"] };
-    const refusal = await grpc.unary<never>("Indexes.CreateIndexes", {
-      indexes: [everywhere],
-    }, { metadata: { "dkv-database": database.partOf("u") } })
+    const refusal = await grpc.unary<never>(
+      "Indexes.CreateIndexes",
+      { indexes: [everywhere] },
+      { metadata: { "dkv-database": database.partOf("u") } },
+    )
       .catch((error: ServiceError) => error);
     assertEquals(refusal.metadata.get("dkv-code"), ["CROSS_SHARD"]);
   },

@@ -385,10 +385,10 @@ needs(
     fixture.send([{ operation: indexQuery(index) }], 3);
     await new Promise((resolve) => setImmediate(resolve));
     const [result] = fixture.responses.at(-1)!.results;
-    assertEquals([outcome(result!), result!.confirmedBy], [
-      "3 query",
-      "statement",
-    ]);
+    assertEquals(
+      [outcome(result!), result!.confirmedBy],
+      ["3 query", "statement"],
+    );
   },
 );
 

@@ -266,18 +266,19 @@ const TRANSACTIONS: Steps = {
         relation: "LESS",
         version: 2,
       }],
-      then: [{ modify: { key: bytes("nest/b"), function: "TOUCH" } }, {
-        range: sorted,
-      }],
+      then: [
+        { modify: { key: bytes("nest/b"), function: "TOUCH" } },
+        { range: sorted },
+      ],
     };
     const run = async () =>
       (await transact(rpc, { then: [{ transact: inner }] })).results[0]!
         .transact!;
     const [touched, found] = (await run()).results;
-    assertEquals([touched?.modify?.version, touched?.modify?.value.length], [
-      "2",
-      0,
-    ]);
+    assertEquals(
+      [touched?.modify?.version, touched?.modify?.value.length],
+      ["2", 0],
+    );
     assertEquals(keysOf([found!.range!]), ["nest/a", "nest/b"]);
     assertEquals((await run()).succeeded, false);
   },

@@ -46,10 +46,11 @@ async function etcdClient(database: TestDatabase, { address, stack }: Front) {
   const etcd = stack.use(await GrpcClient.open(address, ETCD_API));
   const metadata = { "dkv-database": database.partOf("etcd") };
   const put = () =>
-    etcd.unary("KV.Put", { key: bytes("etcd") }, {
-      metadata,
-      timeoutMs: 60_000,
-    });
+    etcd.unary(
+      "KV.Put",
+      { key: bytes("etcd") },
+      { metadata, timeoutMs: 60_000 },
+    );
   await put();
   return () => eventually(`etcd's API writes to ${database.name}`, put);
 }

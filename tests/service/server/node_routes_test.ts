@@ -36,14 +36,17 @@ needs(
         const headers: Record<string, string> = { "dkv-relayed": "1" };
         // Browsers always send it with POST.
         if (method === "POST") headers["origin"] = `http://${host}`;
-        const response = port.accept({
-          method,
-          path,
-          authority: host,
-          peer: "",
-          credentials: { ...NOBODY, token: undefined },
-          header: (name) => headers[name] ?? null,
-        }, { isSpare: false });
+        const response = port.accept(
+          {
+            method,
+            path,
+            authority: host,
+            peer: "",
+            credentials: { ...NOBODY, token: undefined },
+            header: (name) => headers[name] ?? null,
+          },
+          { isSpare: false },
+        );
         return "status" in response && response.status !== 200 ? [] : [path];
       });
     assertEquals(served(httpPort, "evil.example:8051"), []);

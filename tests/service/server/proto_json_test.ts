@@ -35,25 +35,28 @@ function roundTrip(text: string, pieceBytes = 1000): unknown {
 
 /** Trees in the form in which they are printed. */
 const { tree } = fc.letrec((tie) => ({
-  tree: fc.record({
-    lease_id: fc.bigInt(-(2n ** 63n), -1n).map(String),
-    big: fc.bigInt(1n, 2n ** 64n - 1n).map(String),
-    small: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
-    flag: fc.constant(true),
-    text: fc.oneof(
-      fc.constantFrom("0", "false", '\\"}', "\\"),
-      fc.string({ unit: "grapheme", minLength: 1 }),
-    ),
-    data: fc.string({ minLength: 1, size: "medium" }).map(btoa),
-    color: fc.constantFrom("GREEN", 7),
-    numbers: fc.array(fc.integer(), { minLength: 1 }),
-    children: fc.oneof(
-      { maxDepth: 3 },
-      fc.constant([{}]),
-      fc.array(tie("tree"), { minLength: 1, maxLength: 3, size: "max" }),
-    ),
-    left: fc.constantFrom("0", "1"),
-  }, { requiredKeys: [], noNullPrototype: true }),
+  tree: fc.record(
+    {
+      lease_id: fc.bigInt(-(2n ** 63n), -1n).map(String),
+      big: fc.bigInt(1n, 2n ** 64n - 1n).map(String),
+      small: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
+      flag: fc.constant(true),
+      text: fc.oneof(
+        fc.constantFrom("0", "false", '\\"}', "\\"),
+        fc.string({ unit: "grapheme", minLength: 1 }),
+      ),
+      data: fc.string({ minLength: 1, size: "medium" }).map(btoa),
+      color: fc.constantFrom("GREEN", 7),
+      numbers: fc.array(fc.integer(), { minLength: 1 }),
+      children: fc.oneof(
+        { maxDepth: 3 },
+        fc.constant([{}]),
+        fc.array(tie("tree"), { minLength: 1, maxLength: 3, size: "max" }),
+      ),
+      left: fc.constantFrom("0", "1"),
+    },
+    { requiredKeys: [], noNullPrototype: true },
+  ),
 }));
 const pieceSizes = fc.integer({ min: 1, max: 60 });
 

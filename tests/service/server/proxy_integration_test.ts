@@ -13,10 +13,11 @@ clusterTest(
   async (cluster) => {
     using node1 = await GrpcClient.open(cluster.address("node1"));
     const ask = (method: string, nodeId: string) =>
-      node1.unary<Status>(`Cluster.${method}`, {}, {
-        metadata: { "dkv-node": nodeId },
-        timeoutMs,
-      });
+      node1.unary<Status>(
+        `Cluster.${method}`,
+        {},
+        { metadata: { "dkv-node": nodeId }, timeoutMs },
+      );
     assertEquals((await ask("Status", "node3")).header.nodeId, "node3");
 
     cluster.proxy("node1", "node2").target = cluster.address("node3");

@@ -114,10 +114,10 @@ check("calls of all four kinds", async (client) => {
   ] as const;
   for (const [method, requests, texts] of cases) {
     const { notes, status } = await client.call(method, requests);
-    assertEquals([status.code, ...notes.map(({ text }) => text)], [
-      0,
-      ...texts,
-    ]);
+    assertEquals(
+      [status.code, ...notes.map(({ text }) => text)],
+      [0, ...texts],
+    );
   }
 });
 

@@ -71,11 +71,13 @@ export class QueueModel {
     const untilMs = store.state.timeMs + ttlMs;
     if (queue !== DECLARED_QUEUE) {
       this.#listeners.set(lease, { queue, untilMs });
-    } else {this.#shared.set(`${lease} ${range.start} ${range.end}`, {
+    } else {
+      this.#shared.set(`${lease} ${range.start} ${range.end}`, {
         lease,
         range,
         untilMs,
-      });}
+      });
+    }
   }
 
   /** The clients always set the same schedule, and setting it again changes nothing. */

@@ -63,12 +63,15 @@ export class ShardWatch {
     this.#shard = directory.shards[name.number]!;
     this.#fullPerMille = random.pick([0, 100, 600, 950]);
     const meant = rangeOfName(directory.layout, name);
-    this.#check = new WatchCheck({ model: this.#shard.oracle.history }, {
-      name: `the watch of ${JSON.stringify(name)}`,
-      range: DATA,
-      includes: (key) => owns(meant, key),
-      fromRevision,
-    });
+    this.#check = new WatchCheck(
+      { model: this.#shard.oracle.history },
+      {
+        name: `the watch of ${JSON.stringify(name)}`,
+        range: DATA,
+        includes: (key) => owns(meant, key),
+        fromRevision,
+      },
+    );
     watches.add(this);
     this.#look();
   }

@@ -333,16 +333,16 @@ Deno.test("catalogue: a decided split can't be given up, and neither shard moves
   fixture.do(create("d", hosts, hosts));
   assertEquals(fixture.do({ type: "beginSplit", name: "d", cut: 7 }), "ok");
   assertEquals([move("g1"), move("g2")], ["MEMBERSHIP_REFUSED", "ok"]);
-  assertEquals([step("ready", "n1"), step("decide")], [
-    "ok",
-    "MEMBERSHIP_REFUSED",
-  ]);
+  assertEquals(
+    [step("ready", "n1"), step("decide")],
+    ["ok", "MEMBERSHIP_REFUSED"],
+  );
   assertEquals([step("ready", "n3"), step("decide")], ["ok", "ok"]);
   assertEquals([step("abort"), step("commit")], ["MEMBERSHIP_REFUSED", "ok"]);
-  assertEquals([move("g1"), move("g3")], [
-    "MEMBERSHIP_REFUSED",
-    "MEMBERSHIP_REFUSED",
-  ]);
+  assertEquals(
+    [move("g1"), move("g3")],
+    ["MEMBERSHIP_REFUSED", "MEMBERSHIP_REFUSED"],
+  );
   assertEquals([step("finish"), move("g1"), move("g3")], ["ok", "ok", "ok"]);
 });
 

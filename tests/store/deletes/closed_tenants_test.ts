@@ -219,10 +219,12 @@ class World {
         const isRepeated = (closed.get(tenant) ?? Infinity) < Infinity;
         if (isRepeated) assertEquals(result.deleted, 0);
         else if (result.more) closed.set(tenant, Infinity);
-        else {closed.set(
+        else {
+          closed.set(
             tenant,
             store.keys.get(markKey(`${tenant}/`), 0)!.modRevision,
-          );}
+          );
+        }
       },
       reopen() {
         succeed(reopen(tenant));

@@ -420,14 +420,14 @@ Deno.test("expiry: without room, keys are hidden, and nothing is written", () =>
     "ok",
     "DISK_FULL",
   ]);
-  assertEquals([site.view.get("old/1"), site.store.usage.metrics.keys], [
-    null,
-    101,
-  ]);
-  assertEquals([site.store.timers.dueWallMs, site.store.timers.dueLogMs], [
-    Infinity,
-    Infinity,
-  ]);
+  assertEquals(
+    [site.view.get("old/1"), site.store.usage.metrics.keys],
+    [null, 101],
+  );
+  assertEquals(
+    [site.store.timers.dueWallMs, site.store.timers.dueLogMs],
+    [Infinity, Infinity],
+  );
   site.isExpiryPaused = false;
   site.catchUp();
   assertEquals(site.store.usage.metrics.keys, 0);
@@ -511,10 +511,10 @@ Deno.test("expiry: leases that end together take one revision each, in several e
   site.entry();
   assertEquals(site.store.usage.metrics.keys, 40);
   site.catchUp();
-  assertEquals([site.store.usage.metrics.keys, site.store.revision], [
-    0,
-    revision + 3,
-  ]);
+  assertEquals(
+    [site.store.usage.metrics.keys, site.store.revision],
+    [0, revision + 3],
+  );
 });
 
 Deno.test("a full log entry postpones its remaining commands, except for renewals", () => {

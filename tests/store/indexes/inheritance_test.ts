@@ -264,18 +264,18 @@ Deno.test("inherited indexes: a tenant's own index serves until it is dropped, a
   world.apply(create(indexOf("a/")));
   for (const key of ["a/m/1", "b/m/1"]) world.apply(record(key, 1));
   world.apply(create(DECLARED));
-  assertEquals([write("a/"), write("b/")], [
-    "UNIQUE_VIOLATION",
-    "INDEX_NOT_READY",
-  ]);
+  assertEquals(
+    [write("a/"), write("b/")],
+    ["UNIQUE_VIOLATION", "INDEX_NOT_READY"],
+  );
   world.apply(ADVANCE);
   world.apply(drop(indexOf("a/")));
   world.apply(create(indexOf("a/")));
   assertEquals(world.apply(drop(indexOf("a/"))), "INDEX_INVALID");
-  assertEquals([write("a/"), write("b/")], [
-    "UNIQUE_VIOLATION",
-    "UNIQUE_VIOLATION",
-  ]);
+  assertEquals(
+    [write("a/"), write("b/")],
+    ["UNIQUE_VIOLATION", "UNIQUE_VIOLATION"],
+  );
   assertEquals(
     world.apply(create({ ...DECLARED, name: "other" })),
     "INDEX_LIMIT",

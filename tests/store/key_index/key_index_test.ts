@@ -103,8 +103,10 @@ Deno.test("key index: a quota counts deleted entries exactly until their removal
   const rewrite = (from: number) =>
     applyEntry(
       store,
-      Array.from({ length: 200 }, (_, at) =>
-        put(`u/${at}`, `{"n":${(from + at) % 200}}`)),
+      Array.from(
+        { length: 200 },
+        (_, at) => put(`u/${at}`, `{"n":${(from + at) % 200}}`),
+      ),
     );
   rewrite(1);
   const { revision } = store;

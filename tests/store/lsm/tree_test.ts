@@ -131,10 +131,11 @@ function randomKey(random: Random): Key {
 function compareReads(pair: Pair, random: Random): void {
   const { reader } = pair.tree;
   const key = randomKey(random);
-  const span = random.pick([ALL, { start: key, end: randomKey(random) }, {
-    start: key,
-    end: key + "\xff",
-  }]);
+  const span = random.pick([
+    ALL,
+    { start: key, end: randomKey(random) },
+    { start: key, end: key + "\xff" },
+  ]);
   const revision = random.between(pair.horizon.revision, pair.revision);
   const keys = [...pair.model.keys()].filter((key) =>
     key >= span.start && key < span.end

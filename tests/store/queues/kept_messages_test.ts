@@ -117,8 +117,10 @@ Deno.test("kept results: they stay for an hour, within 10 MB", () => {
 Deno.test("kept results: quotas count only those beyond the allowance of the shard", () => {
   using _ = smallerLimits({ exemptResultsMax: 4, exemptResultBytesMax: MIB });
   const jobs = new Jobs();
-  const counted =
-    () => [jobs.store.usage.quotaKeys, jobs.store.usage.exemptBytes];
+  const counted = () => [
+    jobs.store.usage.quotaKeys,
+    jobs.store.usage.exemptBytes,
+  ];
   for (const queue of [A, B, C]) jobs.run(queue, "ab", { bytes: MIB });
   assertEquals(counted(), [2, MIB]);
   jobs.restart();

@@ -123,24 +123,27 @@ Deno.test("message_index: answers like a search through its rows, also after a r
   const step = fc.record({
     action: fc.constantFrom("add", "add", "add", "update", "update", "remove"),
     choice: fc.nat(),
-    fields: fc.record({
-      state: fc.constantFrom<MessageState>(
-        ...STATES,
-        "ready",
-        "ready",
-        "ready",
-      ),
-      turn: fc.nat(20),
-      priority: fc.integer({ min: -1, max: 1 }),
-      orderingKey: fc.constantFrom("", ...ORDER_KEYS),
-      dueAtMs: fc.nat(50),
-      losses: fc.nat(5),
-      holder: fc.constantFrom(...HOLDERS),
-      delivery: fc.nat(20),
-      keepIdMs: fc.nat(5),
-      keptUntilMs: fc.constantFrom(0, 7, 30),
-      isRerun: fc.boolean(),
-    }, { noNullPrototype: true }),
+    fields: fc.record(
+      {
+        state: fc.constantFrom<MessageState>(
+          ...STATES,
+          "ready",
+          "ready",
+          "ready",
+        ),
+        turn: fc.nat(20),
+        priority: fc.integer({ min: -1, max: 1 }),
+        orderingKey: fc.constantFrom("", ...ORDER_KEYS),
+        dueAtMs: fc.nat(50),
+        losses: fc.nat(5),
+        holder: fc.constantFrom(...HOLDERS),
+        delivery: fc.nat(20),
+        keepIdMs: fc.nat(5),
+        keptUntilMs: fc.constantFrom(0, 7, 30),
+        isRerun: fc.boolean(),
+      },
+      { noNullPrototype: true },
+    ),
   });
   await fc.assert(
     // There are enough messages to split and merge the nodes of the trees.

@@ -68,10 +68,11 @@ Deno.test("settings: defaults fill in what an enqueue lacks, and don't change ol
     const { priority, timeoutMs = 0 } = store.queues.message(queue, id)!;
     return [priority, timeoutMs];
   };
-  assertEquals(["before", "after", "own"].map(optionsOf), [[0, 0], [7, 500], [
-    0,
-    0,
-  ]]);
+  assertEquals(["before", "after", "own"].map(optionsOf), [
+    [0, 0],
+    [7, 500],
+    [0, 0],
+  ]);
 });
 
 Deno.test("settings: a pause outlasts a restart, and resuming hands out at once", () => {

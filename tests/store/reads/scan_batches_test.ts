@@ -235,9 +235,12 @@ function randomScan(
     [{ field: "minutes", gte: "100" }, { field: "body", contains: '"x"' }],
   ]).map((condition) => ({ ...condition, isNegated: random.chance(200) }));
   // With a group for each number, the counts show every outdated field.
-  const totals = random.pick([undefined, undefined, {}, {
-    groupBy: "minutes",
-  }]);
+  const totals = random.pick([
+    undefined,
+    undefined,
+    {},
+    { groupBy: "minutes" },
+  ]);
   return requestOf({
     ...selections[topic % selections.length],
     conditions,

@@ -77,9 +77,10 @@ Deno.test("tenant scan: neither other keys nor an erased tenant add to its work"
     applyEntry(store, keysIn("erased/fare/").map(del));
     const names = scanAll(store, { limit: 0 });
     const fares = scanAll(store, { prefix: "fare/", limit: 0 });
-    assertEquals([names.keys, fares.keys], [["acme/", "globex/"], [
-      "acme/fare/1",
-    ]]);
+    assertEquals(
+      [names.keys, fares.keys],
+      [["acme/", "globex/"], ["acme/fare/1"]],
+    );
     return names.visited + fares.visited;
   };
   assert(visitsWith(2000) <= visitsWith(20));

@@ -162,21 +162,25 @@ Deno.test("restore: undoing a failed restore spares other restores, and leaves d
     { type: "begin", id: "other", databases: [databaseOf("y")] },
     { type: "cancel", failedId: BEGIN.id },
   );
-  assertEquals([store.keys.has("k"), store.restore.hiddenDatabases], [false, [
-    "default",
-    "y",
-  ]]);
-  run(store, { ...BEGIN, databases: [databaseOf("x")] }, {
-    ...COMMIT,
-    databases: ["x"],
-  });
+  assertEquals(
+    [store.keys.has("k"), store.restore.hiddenDatabases],
+    [false, [
+      "default",
+      "y",
+    ]],
+  );
+  run(
+    store,
+    { ...BEGIN, databases: [databaseOf("x")] },
+    { ...COMMIT, databases: ["x"] },
+  );
   run(store, { type: "cancel", failedId: BEGIN.id });
-  assertEquals([
-    store.catalogue.database("x")?.name,
-    store.restore.hiddenDatabases,
-  ], ["x", [
-    "y",
-  ]]);
+  assertEquals(
+    [store.catalogue.database("x")?.name, store.restore.hiddenDatabases],
+    ["x", [
+      "y",
+    ]],
+  );
 });
 
 Deno.test("restore: commits only with all blocks, leases and databases", () => {
@@ -313,10 +317,11 @@ Deno.test("restore: a changed byte in a block is refused, or leaves a file that 
   const deleted = { version: 0, createRevision: EXPIRED, value: bytes("") };
   // Like blocks after a compaction, they have gaps.
   const blocks = [
-    [{ ...versionOf("j", 2, 7n), position: 1 }, {
-      ...versionOf("k", 2),
-      position: 4,
-    }, { ...versionOf("j", 3), ...deleted, position: 5 }],
+    [
+      { ...versionOf("j", 2, 7n), position: 1 },
+      { ...versionOf("k", 2), position: 4 },
+      { ...versionOf("j", 3), ...deleted, position: 5 },
+    ],
     [{ ...versionOf("l", 3), value: bytes(""), position: 0 }],
     [{ ...versionOf("k", 4), value: bytes("new"), position: 0 }],
   ].map((versions) => new Block(blockOf(0, versions), "test"));
@@ -498,10 +503,11 @@ Deno.test("restore: roles of an interrupted restore keep their permissions when 
     data: encode(writeRole, { permissions }),
   } as const;
   for (const id of ["b", "a"]) {
-    run(store, { ...BEGIN, id, databases: [databaseOf("x")] }, {
-      type: "addUsers",
-      users: [role],
-    });
+    run(
+      store,
+      { ...BEGIN, id, databases: [databaseOf("x")] },
+      { type: "addUsers", users: [role] },
+    );
   }
   assertEquals(store.users.permissionsOf("r")?.length, 1);
   run(store, { type: "cancel" });

@@ -167,10 +167,12 @@ const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
     type: constant("configureQueue"),
     queue,
     isPaused: constantFrom(undefined, false, false, true),
-    rateLimit: constantFrom(null, null, { count: 0, perMs: 0 }, {
-      count: 2,
-      perMs: 100,
-    }),
+    rateLimit: constantFrom(
+      null,
+      null,
+      { count: 0, perMs: 0 },
+      { count: 2, perMs: 100 },
+    ),
     defaults: fc.oneof(constant(null), record({ backoff: fc.option(backoff) })),
     keep: constantFrom(null, { ageMs: 0, bytes: 0 }, KEEP, KEEP),
   }),

@@ -44,10 +44,10 @@ Deno.test("changed rows: the scan and the index find the same rows, from any rev
   };
   const all = rows.scanVersions(1, Infinity);
   for (
-    const range of [{ start: "many/", end: "many0" }, {
-      start: "few/",
-      end: "few0",
-    }]
+    const range of [
+      { start: "many/", end: "many0" },
+      { start: "few/", end: "few0" },
+    ]
   ) {
     const positionsIn = (found: Iterable<{ key: string; position: number }>) =>
       [...found].filter(({ key }) => isWithin(range, key)).map(({ position }) =>
@@ -90,13 +90,16 @@ Deno.test("changed rows: asks the index only once most rows are of other keys", 
   const index = allSteps(KeyIndex.open(rows.pages));
   let visits = 0;
   observe(index, "visit", () => visits++);
-  const found = changedRows({
-    range: { start: "in/", end: "in0" },
-    revision: 1,
-    position: 1,
-    count: 16,
-    withValues: false,
-  }, { index, rows, timer: store.timer, mvcc: store.keys });
+  const found = changedRows(
+    {
+      range: { start: "in/", end: "in0" },
+      revision: 1,
+      position: 1,
+      count: 16,
+      withValues: false,
+    },
+    { index, rows, timer: store.timer, mvcc: store.keys },
+  );
   for (const key of keys.slice(0, 100)) {
     assertEquals(found.next().value.key, key);
   }

@@ -699,8 +699,8 @@ Deno.test("watch: a patient watch outlasts an outage of an hour", () => {
   for (let ticks = 0; ticks < 72_000; ticks++) watchers.tick(false);
   const ordinary = new Consumer(watchers, {});
   for (let ticks = 0; ticks < 200; ticks++) watchers.tick(false);
-  assertEquals([consumer.canceled?.code, ordinary.canceled?.code], [
-    undefined,
-    "NO_LEADER",
-  ]);
+  assertEquals(
+    [consumer.canceled?.code, ordinary.canceled?.code],
+    [undefined, "NO_LEADER"],
+  );
 });

@@ -459,9 +459,10 @@ test("ids may have slashes, and Better Auth recognizes duplicates", async () => 
   await expect(adapter.update({ ...a, update: { email: "a/b" } })).rejects
     .toSatisfy(isUniqueViolation);
   await adapter.delete(a);
-  expect(await adapter.findMany({ model })).toMatchObject([{ id: "a/b" }, {
-    id: "{a}/",
-  }]);
+  expect(await adapter.findMany({ model })).toMatchObject([
+    { id: "a/b" },
+    { id: "{a}/" },
+  ]);
   for (const value of ["", null, undefined, {}, ["a/b"], "x".repeat(20_000)]) {
     for (const field of ["id", "email"]) {
       expect(await adapter.findOne({ model, where: [is(field, value)] }))
