@@ -29,6 +29,10 @@ import type { Client } from "./client.ts";
 import { requestsOf } from "./key_reader.ts";
 import { type Key, toRange } from "./calls/keys.ts";
 import type { DeleteRangeOptions } from "./operations/options.ts";
+import {
+  checkKeyWrite,
+  noteKeyRead,
+} from "./transactions/running_functions.ts";
 import type { Requests } from "./keys/requests.ts";
 import type { Endpoints } from "./transport/endpoints.ts";
 
@@ -115,6 +119,7 @@ export class Admin extends ClusterAdmin {
     options: Omit<DeleteRangeOptions, "returnPrevious"> = {},
   ): Promise<void> {
     checkOptions(options, { ...CALL_OPTIONS, onProgress: "callback" });
+    checkKeyWrite(this.#requests);
     await clearDatabase(this.#requests, options);
   }
 
@@ -190,6 +195,7 @@ export class Admin extends ClusterAdmin {
       start: "bytes",
       allowStale: "boolean",
     });
+    noteKeyRead(this.#requests);
     return browseShards(this.#requests, options);
   }
 

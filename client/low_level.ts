@@ -31,7 +31,10 @@ import {
 import type { BatchOperation, Requests } from "./keys/requests.ts";
 import type { Entry } from "./calls/result.ts";
 import { IndexQueries } from "./indexes/untyped_queries.ts";
-import { checkQueueOperations } from "./transactions/running_functions.ts";
+import {
+  checkKeyOperations,
+  checkQueueOperations,
+} from "./transactions/running_functions.ts";
 
 export type {
   IndexFilter,
@@ -105,6 +108,10 @@ export class LowLevel {
   ): Promise<TransactResult> {
     checkTransaction(transaction);
     checkQueueOperations(this.#requests.shards, transaction);
+    checkKeyOperations(this.#requests, [
+      ...transaction.then ?? [],
+      ...transaction.else ?? [],
+    ]);
     checkOptions(options, CALL_OPTIONS);
     return await withoutEmptyRanges(
       transaction,
@@ -143,6 +150,7 @@ export class LowLevel {
     if (operations.some(({ type }) => !/^(put|get|delete)$/.test(type))) {
       throw new TypeError("A batch takes only the types put, get and delete");
     }
+    checkKeyOperations(this.#requests, operations);
     const settled = await Promise.allSettled(
       operations.map(async (operation) => ({
         type: operation.type,

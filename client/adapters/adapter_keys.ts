@@ -33,6 +33,7 @@ export interface AdapterOptions {
  * The client's timeout usually starts again whenever the store answers a call ahead in the line.
  * For all calls on these keys, it is a fixed limit instead. Adapters run in servers, and their
  * users can't pass a timeout, so under overload, the waits would otherwise grow with the line.
+ * Their libraries can't pass a `tx` either, so the function of a transaction may call them.
  *
  * @throws {TypeError} without a client, or for an empty prefix, with which `clear` would delete
  *   everything.
@@ -55,6 +56,7 @@ export function keysOf(
       .then((keyspace) =>
         // With `partial`, the prefix needn't end in `/` or `:`.
         keyspace.prefix(prefix, { partial: true }).withFixedTimeout()
+          .standingAlone()
       );
     // The calls that are waiting get the error, and the next call opens the keys again. An error of
     // `connect` carries a function that connects again with the same arguments.

@@ -27,6 +27,10 @@ import {
 import { type Page, PAGE_LIMIT } from "../keys/list.ts";
 import { GET_OPTIONS, type GetOptions } from "../operations/options.ts";
 import { deleteMatches, type QueryDeleteProgress } from "./query_delete.ts";
+import {
+  checkKeyWrite,
+  noteKeyRead,
+} from "../transactions/running_functions.ts";
 import type { Requests } from "../keys/requests.ts";
 import type { Entry } from "../calls/result.ts";
 import { type ListIterator, listIterator } from "../calls/list_iterator.ts";
@@ -89,6 +93,7 @@ export class IndexQueries {
     index: IndexDefinition,
     options: QueryOptions = {},
   ): ListIterator<Entry> {
+    noteKeyRead(this.#requests);
     return listIterator(this.#query(index, options));
   }
 
@@ -118,6 +123,7 @@ export class IndexQueries {
     index: IndexDefinition,
     options: QueryOptions = {},
   ): Promise<Page> {
+    noteKeyRead(this.#requests);
     checkOptions(options, { ...QUERY_OPTIONS, limit: "count" });
     const query = queryOf(index, {
       ...options,
@@ -142,6 +148,7 @@ export class IndexQueries {
     index: IndexDefinition,
     options: QueryCountOptions = {},
   ): Promise<number> {
+    noteKeyRead(this.#requests);
     checkOptions(options, COUNT_OPTIONS);
     const query = { ...queryOf(index, options), countOnly: true };
     return (await this.#requests.query(query)).count;
@@ -160,6 +167,7 @@ export class IndexQueries {
     index: IndexDefinition,
     given: IndexFilter & CallOptions & QueryDeleteProgress,
   ): Promise<QueryDeleteResult> {
+    checkKeyWrite(this.#requests);
     checkOptions(given, { ...CALL_OPTIONS, ...FILTER, onProgress: "callback" });
     const { onProgress, ...options } = given;
     checkDefined(options);

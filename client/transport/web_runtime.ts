@@ -8,6 +8,7 @@
 import { DkvError } from "../../base/errors.ts";
 import { isError } from "../../base/realms.ts";
 import { queueMicrotask, setTimeout } from "../../base/time/timer.ts";
+import type { AsyncContext } from "./runtime.ts";
 
 export { FetchChannel as DefaultChannel } from "./fetch_channel.ts";
 
@@ -38,12 +39,36 @@ export function mayReadVariable(): boolean {
 
 export function variable(): undefined {}
 
-/** Returns no context, because browsers have no `AsyncLocalStorage`. */
-export function createAsyncContext(): undefined {}
+type AsyncHooks = Partial<typeof import("node:async_hooks")>;
 
-/** Returns the callback as it is, because browsers have no async context. */
-export function inPresentContext<Callback>(callback: Callback): Callback {
-  return callback;
+/**
+ * What the runtime has of `node:async_hooks`, which this build can't import. Next.js's edge runtime
+ * has a global `AsyncLocalStorage`, Cloudflare Workers have the module, and browsers have neither.
+ */
+function asyncHooks(): AsyncHooks {
+  const globals: AsyncHooks & {
+    process?: { getBuiltinModule?(name: string): AsyncHooks | undefined };
+  } = globalThis as object;
+  if (globals.AsyncLocalStorage !== undefined) return globals;
+  return globals.process?.getBuiltinModule?.("node:async_hooks") ?? {};
+}
+
+export function createAsyncContext<Value>(): AsyncContext<Value> | undefined {
+  const { AsyncLocalStorage } = asyncHooks();
+  return AsyncLocalStorage && new AsyncLocalStorage<Value>();
+}
+
+export function inPresentContext<Args extends unknown[], Result>(
+  callback: (...args: Args) => Result,
+): (...args: Args) => Result {
+  const { AsyncLocalStorage, AsyncResource } = asyncHooks();
+  if (AsyncResource === undefined) {
+    return AsyncLocalStorage?.bind(callback) ?? callback;
+  }
+  // In Cloudflare Workers, the result of `bind` throws in another request, and requests may share
+  // a client with its password function.
+  const present = new AsyncResource("dkv", { requireManualDestroy: true });
+  return (...args) => present.runInAsyncScope(callback, null, ...args);
 }
 
 /** A page or an edge function uses only the addresses that it names: others may be blocked. */

@@ -31,12 +31,12 @@ const t = initTRPC.context<{ token: string }>().create({
 });
 
 export const router = t.router({
-  channels: t.procedure.subscription(({ ctx }) =>
-    chat.live((tx) => channelsOf(tx, ctx.token))
+  channels: t.procedure.subscription(({ ctx, signal }) =>
+    chat.live((tx) => channelsOf(tx, ctx.token), { signal })
   ),
 
   // One view has all messages from a number on. Separate pages would drift apart, and leave a gap.
-  messages: t.procedure.input(Place).subscription(({ ctx, input }) =>
+  messages: t.procedure.input(Place).subscription(({ ctx, input, signal }) =>
     chat.live(async (tx) => {
       await userOf(tx, ctx.token);
       const { entries } = await messages.in(tx).by("channel").page({
@@ -46,7 +46,7 @@ export const router = t.router({
         limit: SHOWN_MAX,
       });
       return entries.map(({ value }) => value).reverse();
-    })
+    }, { signal })
   ),
 
   send: t.procedure.input(Draft).mutation(({ ctx, input }) =>

@@ -56,6 +56,26 @@ clientSteps("async context", {
     await seen.assertAnn("schema", "handler", "abort", "onError", "tenants");
   },
 
+  "a live view and a watch keep their contexts, whoever iterates": async (
+    kv,
+  ) => {
+    const seen = new Sightings();
+    const schema = z.object({}).refine(() => seen.note("schema"));
+    const tasks = kv.collection("task/", schema);
+    await using watch = user.run("ann", () => tasks.watch());
+    await using view = user.run(
+      "ann",
+      () => kv.live((tx) => seen.note("view") && tx.count({ prefix: "task/" })),
+    );
+    await Promise.all([view.next(), watch.started()]);
+    await user.run("bob", async () => {
+      await kv.put("task/1", "{}");
+      assertEquals((await view.next()).value, 1);
+      await watch.next();
+    });
+    await seen.assertAnn("view", "schema");
+  },
+
   "onProgress has the context of result": async (kv) => {
     const seen = new Sightings(), queue = kv.queue("progress");
     const reported = Promise.withResolvers<boolean>();

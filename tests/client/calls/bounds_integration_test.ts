@@ -112,7 +112,7 @@ clientSteps("bounds", {
       let runs = 0;
       await kv.transaction(async (tx) => {
         await tx.count({ range });
-        if (++runs === 1) await kv.put(key, "{}");
+        if (++runs === 1) await kv.outsideTransaction(() => kv.put(key, "{}"));
         tx.put("log/9", "");
       });
       assertEquals(runs, inside.includes(key) ? 2 : 1);

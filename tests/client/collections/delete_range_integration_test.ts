@@ -16,7 +16,7 @@ clientSteps("collection.in(tx).deleteRange", {
     await kv.transaction(async (tx) => {
       await notes.in(tx).deleteRange({ prefix: "1/" });
       assertEquals(await notes.in(tx).by("by").count({ equals: "ann" }), 1);
-      assertEquals(await notes.raw.count(), 3);
+      assertEquals(await kv.outsideTransaction(() => notes.raw.count()), 3);
     });
     assertEquals(await keysOf(kv, ""), ["1/a", "note/2/a"]);
   },

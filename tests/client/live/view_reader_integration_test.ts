@@ -429,7 +429,7 @@ clientSteps("live reads", {
         return await textOf("b/1")(tx);
       }
       await (abandoned = tx.list({ prefix: "a/" })).next();
-      await kv.put("b/1", "new");
+      await kv.outsideTransaction(() => kv.put("b/1", "new"));
       await new Admin(kv).compactAll();
       return await textOf("b/1")(tx);
     });

@@ -94,7 +94,9 @@ clientSteps("runs of transactions", {
       await kv.transaction(async (tx) => {
         await notes.in(tx).put("a", {});
         seen.push(await count(notes.in(tx)));
-        if (seen.length === 1) await kv.rename("moved/a", "moved/b");
+        if (seen.length === 1) {
+          await kv.outsideTransaction(() => kv.rename("moved/a", "moved/b"));
+        }
       });
       assertEquals(seen, [1, 2]);
     }
@@ -142,7 +144,7 @@ clientSteps("runs of transactions", {
       const notes = notesOf(kv, "edits/");
       for (const key of "abcd") await notes.put(key, { tags: [1] });
       await notes.by("tags").count();
-      await kv.increment("edits/visits");
+      await kv.outsideTransaction(() => kv.increment("edits/visits"));
       const seen: number[] = [];
       await kv.transaction(async (tx) => {
         const view = notes.in(tx);
@@ -194,7 +196,7 @@ clientSteps("runs of transactions", {
         Array.fromAsync(tx.list({ reverse }), ({ key }) => key);
       assertEquals(await keys(false), ["a", "c", "d2", "e"]);
       assertEquals(await keys(true), ["e", "d2", "c", "a"]);
-      if (runs++ === 0) await kv.put("b2", "");
+      if (runs++ === 0) await kv.outsideTransaction(() => kv.put("b2", ""));
     });
     assertEquals([runs, await kv.get("b2")], [1, null]);
   },
@@ -205,7 +207,9 @@ clientSteps("runs of transactions", {
     const seen = await kv.transaction(async (tx) => {
       const visits = await tx.get("visits");
       if (++runs === 1) {
-        await kv.atomic().increment("visits").put("orders", "1").commit();
+        await kv.outsideTransaction(() =>
+          kv.atomic().increment("visits").put("orders", "1").commit()
+        );
       }
       return [visits?.text(), await tx.get("orders"), await tx.count()];
     });

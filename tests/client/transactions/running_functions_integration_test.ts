@@ -24,7 +24,7 @@ const LATER = { delayMs: 3_600_000 };
 
 type Call = () => unknown;
 
-/** Each call that needs `tx`, for the keys of the tenant `acme`. */
+/** Calls that need `tx`, for the tenant `acme`. `../rules_integration_test.ts` has all methods. */
 function callsOf(kv: Client): Call[] {
   const acme = kv.tenants.of("acme");
   const all = tenantsBeside(kv).collection("account/", Account, INDEXES);
@@ -33,43 +33,13 @@ function callsOf(kv: Client): Call[] {
   const enqueue = { type: "enqueue", queue: "mails", value: "" } as const;
   return [
     () => accounts.put("ann", ANN),
-    () => accounts.putIfAbsent("ann", ANN),
-    () => accounts.update("ann", () => ANN),
-    () => accounts.expire("ann", 60_000),
-    () => accounts.migrate(),
-    () => all.migrate(),
-    () => accounts.get("ann"),
-    () => accounts.getMany(["ann"]),
-    () => accounts.list().toArray(),
-    () => accounts.page(),
-    () => accounts.count(),
-    () => accounts.count({ where: ANN }),
-    () => accounts.totals(),
+    () => acme.increment("visits"),
+    () => acme.get("visits"),
+    () => accounts.raw.count(),
     () => byOwner.get("ann"),
-    () => byOwner.getRecord("ann"),
-    () => byOwner.list().toArray(),
-    () => byOwner.page(),
-    () => byOwner.count(),
-    () => byOwner.totals(),
-    () => accounts.delete("ann"),
-    () => accounts.deleteMany(["ann"]),
-    () => byOwner.delete({ equals: "ann" }),
-    () => accounts.deleteRange({ prefix: "" }),
     () => mails.enqueue(""),
-    () => acme.atomic().enqueue(mails, "").commit(),
     () => acme.atomic().cancel(mails, "1").commit(),
     () => new LowLevel(acme).transact({ else: [enqueue] }),
-    () => mails.schedule("daily", "", { everyMs: 1e12 }),
-    () => mails.runSchedule("daily"),
-    () => mails.unschedule("daily"),
-    () => mails.cancel("1"),
-    () => mails.promote("1"),
-    () => mails.retry("1"),
-    () => mails.drop("1"),
-    () => mails.cancelAll(),
-    () => mails.retryAll(),
-    () => mails.dropAll(),
-    () => mails.clear(),
     () => acme.transaction(() => {}),
   ];
 }
@@ -110,42 +80,116 @@ async function waitingIn(queue: Queue): Promise<string[]> {
 }
 
 clientSteps("running functions", {
-  async "each call that belongs in a transaction is refused in each kind of function"(
+  async "a call without tx fails each kind of function, even if that catches errors"(
     kv,
   ) {
     const calls = callsOf(kv), mails = kv.tenants.queue("mails").of("acme");
     for (const run of functionsOf(kv)) {
-      await run(async () => {
-        for (const call of calls) await assertRefused(call);
-      });
+      for (const call of calls) {
+        const body = () => Promise.try(call).then(() => {}, () => {});
+        await assertRefused(() => run(body));
+      }
     }
+    assertEquals(await kv.get("plain"), null);
     assertEquals(await kv.count({ prefix: "acme/" }), 0);
     assertEquals((await mails.status()).enqueuedTotal, 0);
   },
 
   async "outsideTransaction allows these calls"(kv) {
     await kv.transaction(async () => {
-      for (const call of callsOf(kv)) {
-        await kv.outsideTransaction(call);
-        await assertRefused(call);
-      }
+      for (const call of callsOf(kv)) await kv.outsideTransaction(call);
     });
   },
 
-  async "a synchronous function of an update is refused, too, and only while it runs"(
+  async "the error of a slip replaces the error that the function has drawn from it"(
+    kv,
+  ) {
+    await assertRefused(() =>
+      kv.transaction(async () => {
+        if (await kv.get("seat") === null) throw new RangeError("No such seat");
+      })
+    );
+  },
+
+  async "another request gets the read that it shares with a function"(kv) {
+    const settings = kv.collection("setting/");
+    await settings.put("tax", 19);
+    for (const read of [
+      () => settings.get("tax"),
+      () => kv.count({ prefix: "setting/" }),
+    ]) {
+      let cached: Promise<unknown> | undefined;
+      const error = await rejectsWith(
+        "MALFORMED",
+        kv.transaction(async (tx) => {
+          tx.put("copy", `${await (cached ??= read())}`);
+        }),
+      );
+      assertStringIncludes(error.advice, "a loader, a queue or a pool");
+      assertEquals([await cached, await kv.get("copy")], [await read(), null]);
+    }
+  },
+
+  async "a synchronous function of an update fails, too, but not its later calls"(
     kv,
   ) {
     const notes = kv.collection("note/");
-    let refused: Promise<void> | undefined, later: Promise<number> | undefined;
-    await notes.update("1", () => {
-      refused = assertRefused(() => notes.count());
-      later = refused.then(() => notes.count({ prefix: "none" }));
-      return {};
-    });
-    assertEquals(await later, 0);
+    let later: Promise<unknown> | undefined;
+    await assertRefused(() =>
+      notes.update("1", () => {
+        later = notes.count().then(() => notes.put("2", {}));
+        return {};
+      })
+    );
+    await later;
+    assertEquals(await notes.getMany(["1", "2"]), [null, {}]);
   },
 
-  async "plain keys, schemas, mirrors, views and listeners need no tx"(kv) {
+  async "the rule concerns only a running function, and its own client"(
+    kv,
+    cluster,
+  ) {
+    await using other = await connect(cluster.addresses);
+    const put = (client = kv) => client.put("shared", "");
+    const asked = Promise.withResolvers<void>();
+    const otherRequest = asked.promise.then(() => put());
+    const ended = Promise.withResolvers<void>();
+    let later: Promise<unknown> | undefined;
+    await kv.transaction(async () => {
+      asked.resolve();
+      await otherRequest;
+      await put(other);
+      await kv.outsideTransaction(() =>
+        assertRefused(() => kv.transaction(() => put()))
+      );
+      later = ended.promise.then(() => put());
+    });
+    await kv.transaction(() => (ended.resolve(), later));
+    await assertRefused(() =>
+      kv.transaction(() => other.transaction(() => put()))
+    );
+    await assertRefused(() =>
+      kv.transaction(() => other.outsideTransaction(put))
+    );
+  },
+
+  async "a function that outlasts its transaction still can't write"(kv) {
+    const stop = new AbortController(), resumed = Promise.withResolvers<void>();
+    let late: Promise<unknown> | undefined;
+    const body = () => {
+      stop.abort();
+      return late = resumed.promise.then(() => kv.put("late", ""));
+    };
+    await assertRejects(
+      () => kv.transaction(body, { signal: stop.signal }),
+      Error,
+      "abort",
+    );
+    resumed.resolve();
+    await assertRefused(() => late);
+  },
+
+  async "schemas, mirrors, views and listeners need no tx"(kv) {
     const accounts = kv.collection("account/", Account);
     await accounts.put("ann", ANN);
     const exists = async ({ owner }: typeof ANN) =>
@@ -153,14 +197,6 @@ clientSteps("running functions", {
     const cards = kv.collection("card/", Account.refine(exists));
     const jobs = kv.queue("lookups", Account.refine(exists));
     const id = await jobs.enqueue(ANN, { backoffMs: [] });
-    for (const run of functionsOf(kv)) {
-      await run(async () => {
-        await kv.atomic().increment("runs").commit();
-        assertEquals((await accounts.raw.get("ann"))?.json(), ANN);
-        assertEquals((await jobs.status()).ready, 1);
-      });
-    }
-    assertEquals((await kv.get("runs"))?.json(), functionsOf(kv).length);
     await kv.transaction(async (tx) => {
       await cards.in(tx).put("1", ANN);
       assertEquals(await cards.in(tx).update("1", (old) => old!), ANN);
@@ -180,16 +216,22 @@ clientSteps("running functions", {
   async "in a job's transaction, only progress needs no tx"(kv) {
     const jobs = kv.queue("jobs"),
       id = await jobs.enqueue("", { backoffMs: [] });
-    await using _ = await jobs.listen((_, job) =>
-      job.transaction(async (tx) => {
+    await using _ = await jobs.listen(async (_, job) => {
+      const calls = [
+        () => job.complete("early"),
+        () => job.atomic().complete("early").commit(),
+        () => job.atomic().enqueue("next", "").commit(),
+        () => job.atomic().put("early", "").commit(),
+        () => job.transaction(() => {}),
+      ];
+      for (const call of calls) {
+        await assertRefused(() => job.transaction<unknown>(call));
+      }
+      await job.transaction(async (tx) => {
         await job.progress("half");
-        await assertRefused(() => job.complete("early"));
-        await assertRefused(() => job.atomic().complete("early").commit());
-        await assertRefused(() => job.atomic().enqueue("next", "").commit());
-        await assertRefused(() => job.transaction(() => {}));
         tx.complete("done");
-      })
-    );
+      });
+    });
     assertEquals(
       new TextDecoder().decode((await jobs.result(id)).result!),
       "done",
@@ -219,7 +261,7 @@ clientSteps("running functions", {
         await tx.get("busy");
         if (++runs > 1) return;
         solve(tx);
-        await acme.put("busy", "");
+        await acme.outsideTransaction(() => acme.put("busy", ""));
       });
       assertEquals([runs, await acme.get("ticket/1")], [2, null]);
       assertEquals(await waitingIn(reminders), ["1 old", "2 old", "3 old"]);
@@ -233,9 +275,12 @@ clientSteps("running functions", {
         tx.enqueue(reminders, "brief", { id: "4" });
         tx.cancel(reminders, "4");
       });
-      assertEquals([await waitingIn(reminders), await reminders.get("4")], [[
-        "3 new",
-      ], null]);
+      assertEquals(
+        [await waitingIn(reminders), await reminders.get("4")],
+        [[
+          "3 new",
+        ], null],
+      );
 
       const cancel = () =>
         acme.atomic().cancel(reminders, "3").cancel(reminders, "3");

@@ -133,10 +133,10 @@ clientSteps("transactions", {
   "no attempt sees a key that has expired before it began": async (kv) => {
     for (let round = 0; round < 5; round++) {
       const { results: [, read] } = await new LowLevel(kv).transact({
-        then: [{ type: "put", key: "code", value: "", ttlMs: 1 }, {
-          type: "get",
-          key: "code",
-        }],
+        then: [
+          { type: "put", key: "code", value: "", ttlMs: 1 },
+          { type: "get", key: "code" },
+        ],
       });
       assert(read?.type === "get");
       // Without a pause, in which a tick of the node would delete the key.
@@ -398,7 +398,9 @@ clientSteps("transactions", {
       const conflicting = kv.transaction(async (tx) => {
         if (lists) await Array.fromAsync(tx.list({ prefix: "own/" }));
         else await tx.getMany(["own/a", "own/b", "own/c"]);
-        await kv.put("own/b", "outside of the transaction");
+        await kv.outsideTransaction(() =>
+          kv.put("own/b", "outside of the transaction")
+        );
         tx.put("order", "");
         // After two conflicts, the function only waits for the timeout.
         if (++runs > 2) await new Promise(() => {});
@@ -522,11 +524,14 @@ clientSteps("transactions", {
     const { entries } = await users.by("score").page({ cursor, reverse: true });
     assertEquals(entries.map(({ key }) => key), ["5", "6"]);
     using mirror = await users.mirror();
-    assertEquals([
-      await users.count(),
-      (await users.page()).entries.length,
-      mirror.list().length,
-    ], [7, 7, 7]);
+    assertEquals(
+      [
+        await users.count(),
+        (await users.page()).entries.length,
+        mirror.list().length,
+      ],
+      [7, 7, 7],
+    );
     assertEquals(mirror.get("6")?.born, born(0));
     await users.deleteRange({ prefix: "" });
     assertEquals(await kv.count(), 0);
@@ -596,7 +601,9 @@ clientSteps("transactions", {
       let isRenewed = false;
       await kv.transaction(async (tx) => {
         await users.in(tx).update("ann", () => ({ email: "b" }));
-        isRenewed ||= await kv.expire("user/ann", 3 * HOUR_MS);
+        isRenewed ||= await kv.outsideTransaction(() =>
+          kv.expire("user/ann", 3 * HOUR_MS)
+        );
       });
       const ends = await Array.fromAsync(
         kv.list(),
@@ -698,11 +705,15 @@ clientSteps("transactions", {
     const { revision } = await users.put("ann", { email: "a" });
     await users.put("ann", { email: "b" });
     const last = await users.put("eve", { email: "a" });
-    await rawCalls(kv).call(HISTORY_METHODS.Revert, {
-      range: toRange({ prefix: "user/" }),
-      fromRevision: revision,
-      toRevision: last.revision,
-    }, { write: true });
+    await rawCalls(kv).call(
+      HISTORY_METHODS.Revert,
+      {
+        range: toRange({ prefix: "user/" }),
+        fromRevision: revision,
+        toRevision: last.revision,
+      },
+      { write: true },
+    );
     await using source = await create(cluster, "source");
     await usersOf(source).put("ann", { email: "a" }, { ttlMs: HOUR_MS });
     const file = `${cluster.dataDir("node1")}.backup`;

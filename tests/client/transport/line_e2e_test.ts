@@ -226,7 +226,9 @@ clusterTest(
       return kv.transaction(async (tx) => {
         await tx.get("busy");
         tx.put("busy", "");
-        await (runs++ === 0 ? kv.put("busy", "") : again(tx));
+        await (runs++ === 0
+          ? kv.outsideTransaction(() => kv.put("busy", ""))
+          : again(tx));
       });
     };
     let other: Promise<void> | undefined;

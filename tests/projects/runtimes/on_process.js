@@ -8,19 +8,6 @@ import * as overSockets from "./entries.js";
 import * as overFetch from "./web_entries.js";
 import { useEveryFeature } from "./features.js";
 
-const RUNS_MAX = 5;
-
-/** How often a function runs that conflicts with itself, until it is stopped or stops doing so. */
-async function runsOfSelfConflict(kv) {
-  let runs = 0;
-  await kv.transaction(async (tx) => {
-    await tx.get("outside/read");
-    if (++runs < RUNS_MAX) await kv.increment("outside/read");
-    tx.put("outside/done", "");
-  }).catch((error) => assert.equal(error.code, "MALFORMED"));
-  return runs;
-}
-
 /** Runs two jobs that each change the async context, and returns the value that each job saw. */
 async function contextsOfJobs(kv) {
   const user = new AsyncLocalStorage(), queue = kv.queue("contexts");
@@ -48,11 +35,10 @@ async function tracksPromises() {
 for (const dkv of [overSockets, overFetch]) {
   const kv = await dkv.connect(process.argv[2], { timeoutMs: 30_000 });
   await useEveryFeature(kv, dkv);
-  // The build for the web has no async context, and so can't stop the function.
-  assert.equal(await runsOfSelfConflict(kv), dkv === overFetch ? RUNS_MAX : 3);
-  if (dkv === overSockets) {
-    assert.deepEqual(await contextsOfJobs(kv), ["ann", "ann"]);
-  }
+  await assert.rejects(kv.transaction(() => kv.get("outside")), {
+    code: "MALFORMED",
+  });
+  assert.deepEqual(await contextsOfJobs(kv), ["ann", "ann"]);
   assert.equal(await tracksPromises(), false);
   await kv.close();
 }
