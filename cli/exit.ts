@@ -19,6 +19,7 @@ export const EXIT = {
    * `dkv verify` if a node doesn't respond.
    */
   unavailable: 5,
+  hungUp: 129,
   interrupted: 130,
   terminated: 143,
 } as const;
@@ -37,6 +38,7 @@ export class CommandError extends Error {
 
 /** The exit code after a signal. */
 export function exitCodeOf(signal: Deno.Signal): number {
+  if (signal === "SIGHUP") return EXIT.hungUp;
   return signal === "SIGINT" ? EXIT.interrupted : EXIT.terminated;
 }
 

@@ -33,8 +33,10 @@ Connect with --endpoints HOST:PORT,… --database NAME --user NAME --certs DIR
 
 ${bold("dkv COMMAND --help")} shows options and examples.
 ${
-    bold("dkv help --all")
-  } describes all commands, environment variables and exit codes.`;
+  bold(
+    "dkv help --all",
+  )
+} describes all commands, environment variables and exit codes.`;
 }
 
 /** The text of `dkv help --all`. */
@@ -64,6 +66,7 @@ Exit codes:
   4    another error
   5    dkv status: a database refuses writes, data differs, or --wait timed out;
        dkv verify: a node doesn't respond
+  129  stopped by the loss of its terminal (SIGHUP) before it finished
   130  stopped by Ctrl-C before it finished
   143  stopped by SIGTERM before it finished
   lock exits with the exit code of the command that it runs.`;

@@ -10,6 +10,7 @@ import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { CommandError } from "./exit.ts";
 import { text } from "./flags.ts";
+import { onFile } from "../base/files/file_errors.ts";
 
 /** The flag of commands that read a file. */
 export const FILE_FLAGS = {
@@ -44,13 +45,15 @@ export function streamOf(path: string) {
 export async function readValue(path: string): Promise<Uint8Array> {
   const chunks: Uint8Array[] = [];
   let length = 0;
-  for await (const chunk of streamOf(path)) {
-    chunks.push(chunk);
-    length += chunk.length;
-    if (length <= LIMITS.valueBytesMax) continue;
-    const name = path === "-" ? "standard input" : path;
-    const text = `more than ${LIMITS.valueBytesMax} bytes in ${name}`;
-    throw new DkvError("VALUE_TOO_LARGE", `Value is too large: ${text}`);
-  }
+  const name = path === "-" ? "standard input" : path;
+  await onFile(name, async () => {
+    for await (const chunk of streamOf(path)) {
+      chunks.push(chunk);
+      length += chunk.length;
+      if (length <= LIMITS.valueBytesMax) continue;
+      const text = `more than ${LIMITS.valueBytesMax} bytes in ${name}`;
+      throw new DkvError("VALUE_TOO_LARGE", `Value is too large: ${text}`);
+    }
+  });
   return joinBytes(chunks);
 }

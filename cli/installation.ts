@@ -144,7 +144,12 @@ export function protoFile(): string {
 /** A directory for temporary files. The folder of the package may be read-only. */
 export function tempDirectory(): string {
   if (IS_CHECKOUT) return pathOf(".tmp");
-  return Deno.realPathSync(readVariable("TMPDIR") || "/tmp");
+  return Deno.realPathSync(systemTempDirectory());
+}
+
+/** Where Deno makes temporary files by default. */
+export function systemTempDirectory(): string {
+  return readVariable("TMPDIR") || "/tmp";
 }
 
 /** True for the commands that start nodes. In a checkout, each is also a task. */

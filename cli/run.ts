@@ -15,6 +15,7 @@ import { CommandError, EXIT, exitCodeOf, UsageError } from "./exit.ts";
 import { commandHelp } from "./help.ts";
 import { isLauncher } from "./installation.ts";
 import { Invocation, type Shell } from "./invocation.ts";
+import { ignoreHangupWithoutTerminal } from "./signals.ts";
 import {
   configureColors,
   forTerminal,
@@ -37,6 +38,7 @@ export async function runCommandLine(
   commands: Commands,
   shell?: Shell,
 ): Promise<number> {
+  using _hangup = ignoreHangupWithoutTerminal();
   configureColors();
   const out = new Output(Deno.stdout);
   let name = "";
@@ -179,10 +181,10 @@ function describe(error: unknown): string {
 
 /**
  * True for errors of the operating system. Deno has classes for some of them, such as a missing
- * file, but not for others, such as a full or read-only disk.
+ * file, but not for others, such as a full or read-only disk. Those of `node:fs` name their call.
  */
 function isSystemError(error: unknown): error is Error {
   return error instanceof Error &&
-    (error.message.includes("(os error ") ||
+    (error.message.includes("(os error ") || "syscall" in error ||
       Object.values(Deno.errors).some((kind) => error instanceof kind));
 }

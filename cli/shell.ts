@@ -51,7 +51,7 @@ export async function runShell(
   lines.on("line", (line) => typedAhead.push(line));
   using stop = new StopSignals();
   stop.onSignal((signal) => {
-    if (signal === "SIGTERM") lines.close();
+    if (signal !== "SIGINT") lines.close();
     // Ctrl-C interrupts a command by closing its connections. But a command that catches signals
     // itself still needs its connection, for example to release a lock.
     if (StopSignals.active > 1 || shell.running === undefined) return;

@@ -13,6 +13,7 @@ import { checkedVariable } from "../base/variables.ts";
 import { setTimeout as delay } from "node:timers/promises";
 import { stripVTControlCharacters } from "node:util";
 import { writeAll } from "../base/files/files.ts";
+import { onStop } from "./signals.ts";
 
 const BUFFER_BYTES = 64 * 1024;
 /** The progress bar is redrawn at most this often. */
@@ -252,7 +253,7 @@ export class StoppedError extends Error {
 }
 
 /**
- * Catches Ctrl-C (SIGINT) and SIGTERM until disposed of. Create it before anything that needs
+ * Catches the signals of `signals.ts` until disposed of. Create it before anything that needs
  * cleanup: an uncaught signal ends the process immediately.
  */
 export class StopSignals implements Disposable {
@@ -261,20 +262,16 @@ export class StopSignals implements Disposable {
   /** The first signal that was received; null if there was none. */
   received: Deno.Signal | null = null;
   readonly #controller = new AbortController();
-  readonly #listeners = new DisposableStack();
+  readonly #listeners: Disposable;
   #callback: (signal: Deno.Signal) => void = () => {};
 
   constructor() {
     StopSignals.active++;
-    for (const signal of ["SIGINT", "SIGTERM"] as const) {
-      const listener = () => {
-        this.received ??= signal;
-        this.#controller.abort(new StoppedError(signal));
-        this.#callback(signal);
-      };
-      Deno.addSignalListener(signal, listener);
-      this.#listeners.defer(() => Deno.removeSignalListener(signal, listener));
-    }
+    this.#listeners = onStop((signal) => {
+      this.received ??= signal;
+      this.#controller.abort(new StoppedError(signal));
+      this.#callback(signal);
+    });
   }
 
   /** Aborted by the first signal, with a {@linkcode StoppedError} as the reason. */
@@ -299,7 +296,7 @@ export class StopSignals implements Disposable {
 
   [Symbol.dispose](): void {
     StopSignals.active--;
-    this.#listeners.dispose();
+    this.#listeners[Symbol.dispose]();
   }
 }
 

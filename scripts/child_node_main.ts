@@ -28,8 +28,9 @@ function reportError(error: unknown): void {
   report({ error: { code, message } });
 }
 
-// Ctrl-C also reaches the parent, which decides when the node stops.
+// Ctrl-C and a logout also reach the parent, which decides when the node stops.
 Deno.addSignalListener("SIGINT", () => {});
+Deno.addSignalListener("SIGHUP", () => {});
 try {
   const [options] = Deno.args;
   await using node = await startNode(

@@ -11,6 +11,7 @@ import { dirname } from "node:path";
 import type { Cancel } from "../time/clock.ts";
 import { jsonText, NEW_FILE, readJson, writeJson } from "./files.ts";
 import { watchSync } from "./pending_syncs.ts";
+import { onFile } from "./file_errors.ts";
 
 /**
  * A callback for the end of a sync. It gets null if the data is durable, or else the error of the
@@ -23,10 +24,12 @@ export function syncLater(path: string, done: OnDurable): void {
   syncPath(path).then(() => done(null), done);
 }
 
-async function syncPath(path: string): Promise<void> {
-  using file = Deno.openSync(path);
-  const bytes = file.statSync().size;
-  await watchSync(file.sync(), { bytes });
+function syncPath(path: string): Promise<void> {
+  return onFile(path, async () => {
+    using file = Deno.openSync(path);
+    const bytes = file.statSync().size;
+    await watchSync(file.sync(), { bytes });
+  });
 }
 
 /** What a {@linkcode JsonFile} needs of a disk. The simulator has its own implementation. */
@@ -59,7 +62,7 @@ const REAL_DISK: JsonDisk = {
       await syncPath(dirname(path));
     };
     const end = (error: unknown) => isWanted && done(error);
-    replace(`${path}.new`).then(() => end(null), end);
+    onFile(path, () => replace(`${path}.new`)).then(() => end(null), end);
     return () => isWanted = false;
   },
 };

@@ -10,11 +10,17 @@ import { existsSync, rmSync, statSync } from "node:fs";
 import { basename, dirname } from "node:path";
 import { DkvError, MAJORITY_WARNING } from "../errors.ts";
 import { randomHex } from "../random.ts";
+import { onFile } from "./file_errors.ts";
 
 /** Creates a file that only this user may read. */
 export const NEW_FILE = { createNew: true, write: true, mode: 0o600 } as const;
 /** The mode of a directory that only this user may enter. */
 export const DIRECTORY_MODE = 0o700;
+
+/** The contents of a file in UTF-8. */
+export function readText(path: string): string {
+  return onFile(path, () => Deno.readTextFileSync(path));
+}
 
 /**
  * The contents of a file; undefined if it doesn't exist.
@@ -24,7 +30,7 @@ export const DIRECTORY_MODE = 0o700;
 export function readJson(path: string): unknown {
   let text: string;
   try {
-    text = Deno.readTextFileSync(path);
+    text = readText(path);
   } catch (error) {
     if (error instanceof Deno.errors.NotFound) return undefined;
     throw error;
@@ -90,7 +96,8 @@ export function writeTexts(
       const path = `${directory}/${name}`;
       checkReplaceable(path);
       paths.push(path);
-      Deno.writeTextFileSync(`${path}.new`, text, { mode: NEW_FILE.mode });
+      const { mode } = NEW_FILE;
+      onFile(path, () => Deno.writeTextFileSync(`${path}.new`, text, { mode }));
       syncFile(`${path}.new`);
     }
     for (const path of paths) Deno.renameSync(`${path}.new`, path);
@@ -158,18 +165,15 @@ export async function replaceFile<Result>(
   checkReplaceable(path);
   // The temporary name is random, so that two overlapping calls don't write into the same file.
   const partial = `${path}.${randomHex(4)}.partial`;
-  using file = await Deno.open(partial, NEW_FILE);
+  using file = await onFile(path, () => Deno.open(partial, NEW_FILE));
   let result: Result;
   try {
-    result = await write(file);
-    await file.sync();
+    result = await onFile(path, () => write(file));
+    await onFile(path, () => file.sync());
     await Deno.rename(partial, path);
   } catch (error) {
     await Deno.remove(partial);
-    if (error instanceof DkvError || !isNoSpace(error)) throw error;
-    // Deno names no file, so an operator would search the nodes for the full disk.
-    const text = `Cannot write ${path}: ${(error as Error).message}`;
-    throw new Error(text, { cause: error });
+    throw error;
   }
   syncDirectory(dirname(path));
   return result;
@@ -183,8 +187,10 @@ export function renameFile(path: string, newPath: string): void {
 
 /** Makes the contents of a file durable. */
 export function syncFile(path: string): void {
-  using file = Deno.openSync(path, { read: true, write: true });
-  file.syncSync();
+  onFile(path, () => {
+    using file = Deno.openSync(path, { read: true, write: true });
+    file.syncSync();
+  });
 }
 
 /**
@@ -192,8 +198,10 @@ export function syncFile(path: string): void {
  * name belongs to the directory.
  */
 export function syncDirectory(directory: string): void {
-  using file = Deno.openSync(directory);
-  file.syncSync();
+  onFile(directory, () => {
+    using file = Deno.openSync(directory);
+    file.syncSync();
+  });
 }
 
 /** Recognizes a full disk: ENOSPC or EDQUOT. Deno has no error class for them. */
@@ -222,7 +230,7 @@ export function headOf(path: string, bytes: number): Buffer {
   const head = Buffer.alloc(bytes);
   if (!statSync(path, { throwIfNoEntry: false })?.isFile()) return head;
   using file = Deno.openSync(path);
-  file.readSync(head);
+  onFile(path, () => file.readSync(head));
   return head;
 }
 
@@ -232,14 +240,28 @@ export async function* readPieces(
   pieceBytes: number,
   { start = 0, end = Infinity } = {},
 ): AsyncGenerator<Uint8Array> {
-  using file = Deno.openSync(path);
-  if (start > 0) file.seekSync(start, Deno.SeekMode.Start);
+  using file = onFile(path, () => Deno.openSync(path));
+  if (start > 0) onFile(path, () => file.seekSync(start, Deno.SeekMode.Start));
   for (let at = start; at < end;) {
     const piece = new Uint8Array(Math.min(pieceBytes, end - at));
-    const length = await file.read(piece);
+    const length = await onFile(path, () => file.read(piece));
     if (length === null) return;
     at += length;
     yield piece.subarray(0, length);
+  }
+}
+
+/**
+ * Writes a scratch file, without a sync. With a stream, `Deno.writeFile` of Deno 2.9.11 may succeed
+ * although the disk is full.
+ */
+export async function writePieces(
+  path: string,
+  pieces: AsyncIterable<Uint8Array>,
+): Promise<void> {
+  using file = onFile(path, () => Deno.openSync(path, NEW_FILE));
+  for await (const piece of pieces) {
+    await onFile(path, () => writeAll(file, piece));
   }
 }
 

@@ -6,6 +6,7 @@
 
 import { dirname } from "node:path";
 import type { PemFile } from "./pem.ts";
+import { readText } from "../files/files.ts";
 
 /** The paths of three PEM files. Two of them may be the same file. */
 export interface CertificatePaths {
@@ -40,7 +41,7 @@ export function pathsIn(
 /** Null if the file doesn't exist, or if the program has no permission from Deno to read it. */
 export function readIfExists(path: string): PemFile | null {
   try {
-    return { path, text: Deno.readTextFileSync(path) };
+    return { path, text: readText(path) };
   } catch (error) {
     const isMissing = error instanceof Deno.errors.NotFound ||
       error instanceof Deno.errors.NotCapable;

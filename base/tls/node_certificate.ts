@@ -29,6 +29,7 @@ import {
 import { type CertificateChain, chainOf, nameOf } from "./chain.ts";
 import { allowsSubordinates, allowsUsage } from "./extensions.ts";
 import { type CertificateNames, type Subject, subjectOf } from "./subject.ts";
+import { readText } from "../files/files.ts";
 
 /** The options of `node:tls`, as PEM texts. */
 export interface TlsFiles {
@@ -192,7 +193,7 @@ function read(source: string | CertificatePaths): Contents {
     }
     const file = (path: string) => ({
       path,
-      text: Deno.readTextFileSync(path),
+      text: readText(path),
     });
     const names = readIfExists(rootNamesPath(ca));
     const rootNames = names?.text.match(/\S(.*\S)?/g) ?? [];

@@ -22,6 +22,7 @@ import { ClusterLauncher } from "../launch/launcher.ts";
 import { STATUS_TIMEOUT_MS } from "../monitor.ts";
 import type { PlainClient } from "./plain_client.ts";
 import { StepFailed } from "./report.ts";
+import { onFile } from "../../base/files/file_errors.ts";
 
 /** A node of the cluster. */
 export interface DemoNode {
@@ -83,7 +84,10 @@ export class DemoCluster {
       // The removal fails if another program has put something there.
       this.#cleanup.defer(() => Deno.remove(dir).catch(() => {}));
     }
-    this.#directory = Deno.makeTempDirSync({ dir, prefix: "dkv-demo-" });
+    this.#directory = onFile(
+      dir,
+      () => Deno.makeTempDirSync({ dir, prefix: "dkv-demo-" }),
+    );
     this.#cleanup.defer(() =>
       Deno.remove(this.#directory, { recursive: true })
     );

@@ -21,7 +21,6 @@ import {
 import {
   freeAddresses,
   listed,
-  onStop,
   READABLE_VARIABLES,
   runInForeground,
 } from "../launch/launcher.ts";
@@ -37,6 +36,7 @@ import {
   StepFailed,
 } from "./report.ts";
 import * as steps from "./steps.ts";
+import { onStop } from "../signals.ts";
 
 const PRIVATE_NODES = 3;
 /** Passes the addresses of the private cluster to the second process. */

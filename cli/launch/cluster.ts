@@ -16,7 +16,8 @@ import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
 import type { GivenFlags } from "../arguments.ts";
 import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
 import { quoteForShell } from "./exec.ts";
-import { ClusterLauncher, exitText, NodeProcess, onStop } from "./launcher.ts";
+import { ClusterLauncher, exitText, NodeProcess } from "./launcher.ts";
+import { onStop } from "../signals.ts";
 import { localConfig } from "./local_cluster.ts";
 import { configOf } from "./node_config.ts";
 

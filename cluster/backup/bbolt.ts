@@ -23,6 +23,7 @@ import { Buffer } from "node:buffer";
 import { DkvError } from "../../base/errors.ts";
 import { headOf } from "../../base/files/files.ts";
 import { damagedBackup, invalidBackup } from "./frame.ts";
+import { onFile } from "../../base/files/file_errors.ts";
 
 const MAGIC = 0xED0CDAED;
 const FORMAT = 2;
@@ -182,7 +183,8 @@ class Pages {
     const bytes = Buffer.alloc(length);
     this.#file.seekSync(offset, Deno.SeekMode.Start);
     for (let at = 0; at < length;) {
-      at += this.#file.readSync(bytes.subarray(at)) ?? endsEarly();
+      const rest = bytes.subarray(at);
+      at += onFile(this.#path, () => this.#file.readSync(rest)) ?? endsEarly();
     }
     return bytes;
   }

@@ -40,6 +40,7 @@ import {
 } from "./frame.ts";
 import { copyBackup, type Saved } from "./save.ts";
 import { type BackupContents, scanNext } from "./scan.ts";
+import { onFile } from "../../base/files/file_errors.ts";
 
 const ROUND_BYTES = 6;
 const SALT_BYTES = 8;
@@ -62,6 +63,7 @@ export interface Tail {
 /** Appends rounds to a new file. No file gets a second writer, so no salt is used again. */
 export class ChangesWriter implements Disposable {
   readonly #file: Deno.FsFile;
+  readonly #path: string;
   readonly #name: FileName;
   #last: Mark;
   /** The synced size of the file. A failed append is cut off at this size. */
@@ -69,6 +71,7 @@ export class ChangesWriter implements Disposable {
 
   private constructor(path: string, first: Mark) {
     this.#file = Deno.openSync(path, { append: true });
+    this.#path = path;
     this.#name = new FileName(path);
     this.#last = first;
   }
@@ -96,12 +99,13 @@ export class ChangesWriter implements Disposable {
     const mark = { ...this.#last, round: this.round + 1 };
     let saved: Saved;
     try {
-      saved = await copyBackup(this.#afterMark(mark, chunks), {
-        sink: this.#file,
-      });
-      await this.#file.syncData();
+      saved = await onFile(
+        this.#path,
+        () => copyBackup(this.#afterMark(mark, chunks), { sink: this.#file }),
+      );
+      await onFile(this.#path, () => this.#file.syncData());
     } catch (error) {
-      await this.#file.truncate(this.#bytes);
+      await onFile(this.#path, () => this.#file.truncate(this.#bytes));
       throw error;
     }
     // The caller would take DISK_FAILED for the outage of a node, and try again.
@@ -134,9 +138,11 @@ export class ChangesWriter implements Disposable {
  * not have synced its last append. Only then may another file follow.
  */
 export function sealChanges(path: string, tail: Tail | null): void {
-  using file = Deno.openSync(path, { write: true });
-  if (tail !== null) file.truncateSync(tail.start);
-  file.syncSync();
+  onFile(path, () => {
+    using file = Deno.openSync(path, { write: true });
+    if (tail !== null) file.truncateSync(tail.start);
+    file.syncSync();
+  });
 }
 
 /**

@@ -38,6 +38,8 @@ import { type Backup, type BackupVersion, importedBackup } from "./backup.ts";
 import { convertReplica, isReplica } from "./denokv_replica.ts";
 import { rowOfMessage } from "./foreign_messages.ts";
 import { checkSqliteFile, rowsOf } from "./sqlite_file.ts";
+import { readPieces, writePieces } from "../../base/files/files.ts";
+import { MIB } from "../../base/limits.ts";
 
 const SQLITE_MAGIC = "SQLite format 3\0";
 const MESSAGE_COLUMNS = "data, backoff_schedule, keys_if_undelivered";
@@ -107,8 +109,7 @@ export async function openDenoKvFile(
   const real = await Deno.realPath(path);
   for (const suffix of ["", "-wal"]) {
     if (!existsSync(real + suffix)) continue;
-    const { readable } = await Deno.open(real + suffix);
-    await Deno.writeFile(copy + suffix, readable);
+    await writePieces(copy + suffix, readPieces(real + suffix, MIB));
   }
   const warnings = [NO_CHECKSUMS];
   let keys = 0;

@@ -16,7 +16,7 @@
 import type { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
 import { encode, Reader } from "../../base/encoding/protobuf.ts";
 import {
   type UserRow,
@@ -28,6 +28,7 @@ import { type Backup, type BackupVersion, importedBackup } from "./backup.ts";
 import type { LeaseInfo } from "../../store/timers.ts";
 import { readBucket } from "./bbolt.ts";
 import { damagedBackup, paddingBytes } from "./frame.ts";
+import { readPieces } from "../../base/files/files.ts";
 
 const DIGEST_BYTES = 32;
 const REVISION_BYTES = 17;
@@ -74,11 +75,10 @@ export async function openEtcdSnapshot(
 }
 
 async function verifiedDigest(path: string): Promise<string> {
-  const file = await Deno.open(path);
-  let left = (await file.stat()).size - DIGEST_BYTES;
+  let left = (await Deno.stat(path)).size - DIGEST_BYTES;
   const hash = createHash("sha256");
   let stored = "";
-  for await (const piece of file.readable) {
+  for await (const piece of readPieces(path, MIB)) {
     const data = piece.subarray(0, Math.max(0, left));
     left -= data.length;
     hash.update(data);

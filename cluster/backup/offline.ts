@@ -45,6 +45,7 @@ import {
   StoppedNode,
   type VerifiedCopy,
 } from "./stopped_node.ts";
+import { onFile } from "../../base/files/file_errors.ts";
 
 const NO_COPY = "no directory has an intact copy";
 
@@ -79,7 +80,7 @@ export async function* offlineBackup(
   const nodes = directories.map((path) =>
     cleanup.use(
       new StoppedNode(path, {
-        scratch: Deno.makeTempDirSync({ dir: scratch }),
+        scratch: onFile(scratch, () => Deno.makeTempDirSync({ dir: scratch })),
         warn: (text) => warnings.add(text),
       }),
     )

@@ -6,7 +6,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { onStop } from "../../cli/launch/launcher.ts";
+import { onStop } from "../../cli/signals.ts";
 
 /** The conventional exit code after SIGINT. */
 const INTERRUPTED = 130;

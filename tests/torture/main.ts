@@ -22,7 +22,7 @@
  * @module
  */
 
-import { onStop } from "../../cli/launch/launcher.ts";
+import { onStop } from "../../cli/signals.ts";
 import { Random } from "../sim/random.ts";
 import { mayMount } from "../harness/small_disks.ts";
 import {
