@@ -20,6 +20,11 @@ export interface ValuePlace {
   readonly prefix?: Prefix | undefined;
 }
 
+/** The whole key, as an error's message shows it. @internal */
+export function quotedKey({ key, prefix }: ValuePlace): string {
+  return JSON.stringify(textOfKey(nameOf(prefix?.add(key) ?? key)));
+}
+
 /** A reason why a value is invalid. Most libraries add properties of their own. */
 export interface SchemaIssue {
   /** A description of the problem that people can read. */
@@ -59,16 +64,17 @@ export class InvalidValueError extends DkvError {
 
   /** @internal */
   constructor(
-    { key, prefix }: ValuePlace,
+    place: ValuePlace,
     { problem, issues, shownMax = ISSUES_SHOWN_MAX, advice, ...options }:
       SchemaRefusal,
   ) {
-    const name = JSON.stringify(textOfKey(nameOf(prefix?.add(key) ?? key)));
     const details = issues.slice(0, shownMax).map(issueText);
     if (issues.length > shownMax) {
       details.push(`and ${issues.length - shownMax} more`);
     }
-    const what = `The value of ${name} ${problem}: ${details.join("; ")}`;
+    const what = `The value of ${quotedKey(place)} ${problem}: ${
+      details.join("; ")
+    }`;
     const message = advice === undefined
       ? what
       : `${what}. To fix it, ${advice}`;
@@ -76,7 +82,7 @@ export class InvalidValueError extends DkvError {
       ...options,
       advice: advice ?? "correct the fields that the message names",
     });
-    this.key = key;
+    this.key = place.key;
     this.issues = issues;
   }
 }

@@ -1,5 +1,9 @@
 /**
- * What `undefined` means in the value that an update or a migration returns: it removes a field.
+ * How the value that an update or a migration returns removes a field: only with `undefined`.
+ *
+ * A value that just lacks a stored field has two readings: other databases keep such a field, and a
+ * put removes it. So this module refuses that value.
+ *
  * A field with a default can't be removed, because the schema would fill it again. TypeScript
  * accepts `{ ...old, status: body.status }` for such a field, so a request without a status would
  * reopen a solved ticket. This module refuses that write.
@@ -7,7 +11,7 @@
  * @module
  */
 
-import type { Path } from "../../proto/formats/extended_json.ts";
+import { isPlainObject, type Path } from "../../proto/formats/extended_json.ts";
 import { isContainer } from "../../proto/formats/json_text.ts";
 import {
   groupedByField,
@@ -19,6 +23,36 @@ import { InvalidValueError, type ValuePlace } from "./invalid_value.ts";
 import { jsonOf } from "./moved_fields.ts";
 import { snapshotOf } from "./snapshot.ts";
 import type { OldVersions } from "./unknown_fields.ts";
+
+/**
+ * Refuses a `value` that lacks a stored top-level field. `unknown_fields.ts` decides about the
+ * fields that the schema of a valid record doesn't know.
+ *
+ * @throws {InvalidValueError}
+ * @internal
+ */
+export function checkNoneLeftOut(
+  { place, stored, accepted }: OldVersions & { readonly place: ValuePlace },
+  { value, isMigration }: { value: unknown; isMigration: boolean },
+): void {
+  if (!isPlainObject(stored) || !hasFields(value)) return;
+  const shown = Object(accepted ? accepted.value : stored);
+  // An instance of a class may have a getter for a field.
+  const has = isPlainObject(value) ? Object.hasOwn : Reflect.has;
+  const missing = Object.keys(stored)
+    .filter((name) => !has(value, name) && Object.hasOwn(shown, name));
+  if (missing.length === 0) return;
+  throw new InvalidValueError(place, {
+    problem: "would lose a field",
+    issues: missing.map((name) => ({
+      message: "the function leaves out this stored field",
+      path: [name],
+    })),
+    advice: `copy the record with \`...old\`${
+      isMigration ? "" : ", or use patch"
+    }; to remove a field, set it to undefined`,
+  });
+}
 
 /** The paths of the `undefined` parts of a value, which may be deep or cyclic. @internal */
 export function undefinedParts(value: unknown): Path[] {

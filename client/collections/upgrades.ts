@@ -20,17 +20,28 @@ import {
   isPlainObject,
 } from "../../proto/formats/extended_json.ts";
 import { checkArgument } from "../calls/arguments.ts";
-import { fieldOf, typeOf } from "./difference.ts";
+import {
+  copyRecordValue,
+  differences,
+  fieldOf,
+  partAt,
+  typeOf,
+} from "./difference.ts";
 import { InvalidValueError, type ValuePlace } from "./invalid_value.ts";
 
 /**
  * Converts a record to its next version. It must be pure and synchronous, and return a plain
- * object. A field that it leaves out is gone, so copy the record with `...old`.
+ * object. It must copy the fields that it doesn't change, as in `({ euros, ...old }) => ({ ...old,
+ * cents: 100 * euros })`, or the record is invalid. To check that, a read runs an upgrade that has
+ * removed a field once more, with a further field.
  *
  * An upgrade receives the stored record, or the result of the previous upgrade. The schema adds its
  * defaults only afterwards. The parameter may have the type of any object.
  */
 export type RecordUpgrade = { upgrade(old: object): object }["upgrade"];
+
+/** The name and the value of a field that no upgrade knows. */
+const PROBE = "dkvProbe";
 
 /** The error for a record that a newer release has written. @internal */
 export class NewerRecordError extends InvalidValueError {}
@@ -154,12 +165,43 @@ function checkVersion(
  * the same value whether or not a migration has stored that result in between.
  */
 function resultOf(upgrade: RecordUpgrade, old: object): object {
-  const record = upgrade(old);
+  // An upgrade may change its argument in place.
+  const record = upgrade(copyRecordValue(old) as object);
   // The error below reports the mistake. An unhandled rejection would end the program.
   if (isPromise(record)) record.catch(() => {});
   if (!isPlainObject(record)) {
     throw new TypeError(`it must return a plain object, not ${typeOf(record)}`);
   }
   if (hasVersion(record)) throw new TypeError("it must not set $v");
+  const lost = Object.keys(old).filter((name) => !Object.hasOwn(record, name));
+  if (lost.length > 0 && !copiesOtherFields(upgrade, { old, record })) {
+    throw new TypeError(
+      `it leaves out ${
+        lost.join(", ")
+      }, and doesn't copy the record: add \`...old\` to its result`,
+    );
+  }
   return decodeExtendedJson(encodeExtendedJson(record)) as object;
+}
+
+/**
+ * Whether an upgrade, which has made `record` of `old`, passes on a field that it can't know. That
+ * tells `({ euros, ...old })`, which removes a field on purpose, from an upgrade that forgets all
+ * fields but its own. The answer isn't remembered, because an upgrade may copy only some records.
+ */
+function copiesOtherFields(
+  upgrade: RecordUpgrade,
+  { old, record }: { old: object; record: object },
+): boolean {
+  let probed: object;
+  try {
+    probed = upgrade({ ...old, [PROBE]: PROBE });
+  } catch {
+    return true; // An upgrade that refuses a further field can't lose such a field.
+  }
+  // The upgrade may also rename the field, or move it into an object or an array.
+  return fieldOf(probed, PROBE) !== undefined ||
+    differences(record, probed).some(({ kind, path }) =>
+      kind === "added" || Array.isArray(partAt(probed, path))
+    );
 }

@@ -30,7 +30,11 @@ function writesAt(pages: Pages, modRevision: number) {
   return [
     () => pages.put("a", { title: "put" }, { modRevision }),
     () => pages.put("a", { title: "kept" }, { modRevision, keepTtl: true }),
-    () => pages.update("a", () => ({ title: "updated" }), { modRevision }),
+    () =>
+      pages.update("a", (old) => ({ ...old, title: "updated" }), {
+        modRevision,
+      }),
+    () => pages.patch("a", { title: "patched" }, { modRevision }),
     () => pages.delete("a", { modRevision }),
   ];
 }
@@ -46,7 +50,7 @@ async function assertRefused(pages: Pages, modRevision: number): Promise<void> {
 
 /** Of the writes that demand the same revision, exactly one succeeds. */
 async function checkRaces(pages: Pages): Promise<void> {
-  for (const first of [0, 1, 2, 3]) {
+  for (const first of [0, 1, 2, 3, 4]) {
     const { revision } = await pages.put("a", { title: "old" });
     const writes = writesAt(pages, revision);
     const results = await Promise.all(
@@ -103,10 +107,17 @@ async function checkReads(
         (await reader.page({ returnRevision })).entries,
         await reader.list().toArray(),
       ]),
-      [shown, null, [shown, null], [record], [record], [{
-        key: "a",
-        value: shown.value,
-      }]],
+      [
+        shown,
+        null,
+        [shown, null],
+        [record],
+        [record],
+        [{
+          key: "a",
+          value: shown.value,
+        }],
+      ],
     );
   }
 }
@@ -114,10 +125,11 @@ async function checkReads(
 /** TTLs are kept and removed as by the same writes without a revision. */
 async function checkTtls(pages: Pages, revision: number): Promise<void> {
   const ttlMs = HOUR_MS;
-  const timed = await pages.put("a", { title: "t" }, {
-    modRevision: revision,
-    ttlMs,
-  });
+  const timed = await pages.put(
+    "a",
+    { title: "t" },
+    { modRevision: revision, ttlMs },
+  );
   assert(timed.ok);
   assertEquals(timed.value, { title: "t", views: 0 });
   await pages.expire("a", 2 * HOUR_MS);
@@ -131,19 +143,20 @@ async function checkTtls(pages: Pages, revision: number): Promise<void> {
   );
   assert(updated.ok);
   assertEquals(updated.value, { title: "t", views: 1 });
-  const kept = await pages.put("a", { title: "k" }, {
-    modRevision: updated.revision,
-    keepTtl: true,
-    returnPrevious: true,
-  });
+  const kept = await pages.put(
+    "a",
+    { title: "k" },
+    { modRevision: updated.revision, keepTtl: true, returnPrevious: true },
+  );
   assert(kept.ok);
   assertEquals(kept.previous?.modRevision, updated.revision);
   assertEquals((await pages.raw.get("a"))?.expiresAtMs, expiresAtMs);
   assert(
-    (await pages.put("a", { title: "p" }, {
-      modRevision: kept.revision,
-      keepTtl: false,
-    }))
+    (await pages.put(
+      "a",
+      { title: "p" },
+      { modRevision: kept.revision, keepTtl: false },
+    ))
       .ok,
   );
   assertEquals((await pages.raw.get("a"))?.expiresAtMs, null);
@@ -198,7 +211,7 @@ async function checkIndex(
     const write of [
       () => indexed.put("b", taken, check),
       () => indexed.put("b", taken, { ...check, keepTtl: true }),
-      () => indexed.update("b", () => taken, check),
+      () => indexed.patch("b", taken, check),
     ]
   ) {
     await kv.indexes.drop({
@@ -234,10 +247,7 @@ async function checkUpgrades(kv: Client): Promise<void> {
     ],
   });
   const [a, b] = await upgraded.list({ returnRevision }).toArray();
-  assertEquals([a?.revision, b?.revision], [
-    stored.revision,
-    broken.revision,
-  ]);
+  assertEquals([a?.revision, b?.revision], [stored.revision, broken.revision]);
   assertEquals(JSON.parse(JSON.stringify(b)).revision, broken.revision);
   await upgraded.update("a", (old) => ({ ...old!, views: 2 }), {
     modRevision: a!.revision,

@@ -2,6 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { z } from "zod";
+import { unchecked } from "../../../client/collections/schema.ts";
 import { undefinedParts } from "../../../client/collections/undefined_fields.ts";
 import { isRefused, migrate, update } from "./schema_rules.ts";
 
@@ -26,6 +27,65 @@ const ORDER = {
 const setting = (fields: object, stored: object = ORDER) => ({
   stored,
   change: (old: object) => ({ ...old, ...fields }),
+});
+
+Deno.test("undefined fields: a function must return each stored field", async () => {
+  const stored = { name: "Ann", status: "blocked", totp: "K7" };
+  const User = z.object({
+    name: z.string(),
+    status: z.string().default("active"),
+    totp: z.string().optional(),
+  });
+  class Wrapper {
+    name = "Ann";
+    status = "blocked";
+    get totp() {
+      return "K7";
+    }
+  }
+  for (const rewrite of [update, migrate]) {
+    for (const schema of [User, User.loose(), User.strict(), unchecked()]) {
+      const run = (value: object) =>
+        rewrite<unknown>(schema, { stored, change: () => value });
+      await isRefused("status", run({ name: "Bo" }));
+      await isRefused("totp", run({ name: "Bo", status: "blocked" }));
+      assertEquals(await run({ ...stored, totp: undefined }), {
+        name: "Ann",
+        status: "blocked",
+      });
+    }
+    assertEquals(
+      await rewrite(User, { stored, change: () => new Wrapper() }),
+      stored,
+    );
+    // Nothing is stored in a field that only its default fills.
+    assertEquals(
+      await rewrite(User, {
+        stored: { name: "Ann" },
+        change: () => ({ name: "Bo" }),
+      }),
+      { name: "Bo", status: "active" },
+    );
+    const Counts = z.record(z.string(), z.int()),
+      counts = { constructor: 1, b: 2 };
+    await isRefused(
+      "constructor",
+      rewrite(Counts, { stored: counts, change: () => ({ b: 2 }) }),
+    );
+    assertEquals(await rewrite(Counts, setting({ b: undefined }, counts)), {
+      constructor: 1,
+    });
+  }
+});
+
+Deno.test("undefined fields: undefined also removes a field that the schema doesn't know", async () => {
+  const stored = { ...ORDER, ssn: "1", team: "a" };
+  for (const rewrite of [update, migrate]) {
+    assertEquals(await rewrite(Order, setting({ ssn: undefined }, stored)), {
+      ...ORDER,
+      team: "a",
+    });
+  }
 });
 
 Deno.test("undefined fields: no default replaces a stored value, at any depth", async () => {
@@ -86,16 +146,20 @@ Deno.test("undefined fields: a repair needs undefined for an unknown field, also
     const stored = { name: "Ann", age: "7", hash: "x" };
     const run = (value: object) =>
       migrate(User, { stored, change: () => value });
-    await isRefused("hash", run({ name: "Ann" }));
-    assertEquals(await run({ name: "Ann", hash: undefined }), { name: "Ann" });
+    await isRefused("hash", run({ name: "Ann", age: undefined }));
+    await isRefused("age", run({ name: "Ann", hash: undefined }));
+    assertEquals(await run({ name: "Ann", age: undefined, hash: undefined }), {
+      name: "Ann",
+    });
   }
 });
 
 Deno.test("undefined fields: the search ends at a cycle, and finds a shared object in each place", () => {
   const shared = { a: undefined }, list: unknown[] = [shared, shared];
   list.push(list, undefined);
-  assertEquals(undefinedParts({ list }), [["list", 0, "a"], ["list", 1, "a"], [
-    "list",
-    3,
-  ]]);
+  assertEquals(undefinedParts({ list }), [
+    ["list", 0, "a"],
+    ["list", 1, "a"],
+    ["list", 3],
+  ]);
 });

@@ -103,10 +103,10 @@ Deno.test("upgrades: a write stores their number, unless it is 0, and doesn't re
       for (const old of [null, toBytes('{"cents":1,"seat":"2B","$v":0}')]) {
         const renamed = { ...format, upgrades: upgrades.map(() => addFee) };
         assertEquals(
-          await updated({ key, value: old }, {
-            format: renamed,
-            change: () => value,
-          }),
+          await updated(
+            { key, value: old },
+            { format: renamed, change: () => value },
+          ),
           { text, output: value },
         );
       }
@@ -127,10 +127,10 @@ Deno.test("upgrades: a newer record is invalid, and no function gets it", async 
     }
     await assertRejects(
       () =>
-        updated<unknown>({ key, value: toBytes(text) }, {
-          format,
-          change: () => ({ cents: 1 }),
-        }),
+        updated<unknown>(
+          { key, value: toBytes(text) },
+          { format, change: () => ({ cents: 1 }) },
+        ),
       InvalidValueError,
       "newer release",
     );
@@ -166,6 +166,51 @@ Deno.test("upgrades: a record that can't be upgraded is invalid, and never gets 
   }
 });
 
+Deno.test("upgrades: an upgrade that drops a field must copy the others", () => {
+  type Old = Record<string, unknown>;
+  const text = '{"a":1,"b":null}';
+  const copiers: [(old: Old) => object, object][] = [
+    [({ a, ...old }) => ({ ...old, c: a }), { b: null, c: 1 }],
+    [(old) => (delete old["a"], old), { b: null }],
+    [({ a }) => ({ a, b: undefined }), { a: 1 }],
+    [({ a, ...rest }) => ({ a, rest }), { a: 1, rest: { b: null } }],
+    [(old) => ({ all: Object.values(old) }), { all: [1, null] }],
+    [
+      (old) =>
+        Object.fromEntries(
+          Object.entries(old).map((
+            [name, value],
+          ) => [name.toUpperCase(), value]),
+        ),
+      { A: 1, B: null },
+    ],
+    [
+      (old) => ({
+        c: z.strictObject({ a: z.int(), b: z.null() }).parse(old).a,
+      }),
+      { c: 1 },
+    ],
+  ];
+  for (const [upgrade, expected] of copiers) {
+    assertEquals(read(text, unchecked(upgrade)), expected);
+  }
+  const sometimes = ({ a, ...old }: Old) => a === 1 ? { a } : old;
+  assertEquals(read('{"a":2,"b":3}', unchecked(sometimes)), { b: 3 });
+  for (
+    const upgrade of [
+      sometimes,
+      ({ a }: Old) => ({ a, id: crypto.randomUUID() }),
+      (old: Old) => z.object({ a: z.int() }).parse(old),
+    ]
+  ) {
+    assertThrows(
+      () => read(text, unchecked(upgrade)),
+      InvalidValueError,
+      "leaves out b",
+    );
+  }
+});
+
 Deno.test("upgrades: a write needs an object without $v, except in a queue", () => {
   const write = (value: unknown, format: ValueFormat<unknown>) =>
     toStored({ key, value }, format);
@@ -197,10 +242,10 @@ Deno.test("upgrades: updates and migrations store the upgraded record, with its 
   };
   assertEquals(await migrated(before, format), after);
   assertEquals(await migrated(after, format), after);
-  const { text } = await updated({ key, value: toBytes(before) }, {
-    format,
-    change: (old) => old,
-  });
+  const { text } = await updated(
+    { key, value: toBytes(before) },
+    { format, change: (old) => old },
+  );
   assertEquals(text, after);
   assertEquals(
     await migrated('{"cents":1}', unchecked(addFee)),

@@ -49,11 +49,12 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Atomic:
       "check guard put delete deleteRange increment min max append rename enqueue cancel",
     AtomicOperation: "check mutate sum min max set delete enqueue",
-    CollectionTx: "put putIfAbsent update delete deleteMany deleteRange",
+    CollectionTx: "put putIfAbsent update patch delete deleteMany deleteRange",
     Tx:
       "put putIfAbsent increment delete deleteMany deleteRange enqueue cancel guard",
   },
   "makes one write that has a scenario, and passes on its outcome": {
+    Collection: "patch",
     DkvSaver: "put putWrites deleteThread",
   },
   "only waits for the writes of other calls, which report the outcomes": {
@@ -89,9 +90,12 @@ needs(
       ...WRITES.map(([name]) => name.split(" ")[0]),
     ]);
     const actual = new Set(publicMethods());
-    assertEquals({
-      missing: [...actual.difference(known)],
-      stale: exempt.filter((name) => !actual.has(name)),
-    }, { missing: [], stale: [] });
+    assertEquals(
+      {
+        missing: [...actual.difference(known)],
+        stale: exempt.filter((name) => !actual.has(name)),
+      },
+      { missing: [], stale: [] },
+    );
   },
 );

@@ -600,7 +600,7 @@ clientSteps("transactions", {
       await users.expire("ann", 2 * HOUR_MS);
       let isRenewed = false;
       await kv.transaction(async (tx) => {
-        await users.in(tx).update("ann", () => ({ email: "b" }));
+        await users.in(tx).patch("ann", { email: "b" });
         isRenewed ||= await kv.outsideTransaction(() =>
           kv.expire("user/ann", 3 * HOUR_MS)
         );
@@ -687,6 +687,7 @@ clientSteps("transactions", {
           kv.delete("item/b"),
         ]);
         assertEquals([read?.price, await collection.get("b")], [0, null]);
+        await collection.delete("a");
       }
       const users = usersOf(kv);
       const [, read] = await Promise.all([
