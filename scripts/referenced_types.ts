@@ -55,6 +55,7 @@ export type {
   SearchOption,
   ValidIndexes,
   ValueAt,
+  WithTemporal,
   WithWords,
 } from "../client/collections/index_types.ts";
 export type {
@@ -87,6 +88,7 @@ export type {
 } from "../client/operations/queue_message.ts";
 export type { BOUNDS } from "../client/operations/totals_options.ts";
 export type {
+  Bound,
   ELEMENT,
   MEMBER,
   NamesOf,
@@ -107,3 +109,4 @@ export type {
   StatusResponse,
   ZoneLoss,
 } from "../proto/generated/kvstore_client.ts";
+export type { TemporalTime } from "../client/calls/time.ts";

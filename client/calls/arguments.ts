@@ -9,7 +9,8 @@
  * @module
  */
 
-import { isAbortSignal, isBytes } from "../../base/realms.ts";
+import { isAbortSignal, isBytes, isDate } from "../../base/realms.ts";
+import { describeNoTime, isTemporalTime } from "./time.ts";
 
 /**
  * The key of the option that links a request to its {@linkcode WholeCall}. Only the client sets it.
@@ -114,6 +115,11 @@ const KINDS = {
     (value) =>
       Array.isArray(value) &&
       Array.from(value).every(isFiniteDuration),
+  ],
+  time: [
+    "a Date, a Temporal.Instant or a Temporal.ZonedDateTime",
+    (value) =>
+      isDate(value) ? !Number.isNaN(value.getTime()) : isTemporalTime(value),
   ],
   callback: ["a function", (value) => typeof value === "function"],
   integer: ["a whole number", Number.isSafeInteger],
@@ -265,7 +271,7 @@ export function checkOneArgument(method: string, count: number): void {
 export function describe(value: unknown): string {
   if (Array.isArray(value)) return "an array";
   if (typeof value === "function") return "a function";
-  if (isObject(value)) return "an object";
+  if (isObject(value)) return describeNoTime(value!) ?? "an object";
   return typeof value === "string" ? JSON.stringify(value) : String(value);
 }
 

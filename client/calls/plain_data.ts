@@ -9,6 +9,7 @@
  */
 
 import { isBuiltIn, isBytes, isDate } from "../../base/realms.ts";
+import { isTemporal } from "./time.ts";
 
 export function copyPlainData<Data>(data: Data): Data;
 export function copyPlainData(data: unknown): unknown {
@@ -16,6 +17,7 @@ export function copyPlainData(data: unknown): unknown {
   if (Array.isArray(data)) return data.map(copyPlainData);
   if (typeof data !== "object" || data === null) return data;
   if (isDate(data)) return new Date(data.getTime());
+  if (isTemporal(data)) return data; // It can't change.
   if (isBuiltIn(data, "Set")) {
     return new Set(copyPlainData([...data as Set<unknown>]));
   }

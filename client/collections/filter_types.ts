@@ -20,8 +20,10 @@ import type {
   ElementOf,
   IndexValue,
   NativeValue,
+  NullAt,
   QueryValue,
   ValueAt,
+  WithTemporal,
 } from "./index_types.ts";
 
 /**
@@ -133,7 +135,7 @@ export type SumPaths<Output> = OneOrSeveral<
 
 /** A path with values that can name a group, or `buckets` with such values as their bounds. */
 export type GroupField<Output, Path = PathTo<Output, IndexValue>> = Path extends
-  string ? Path | Buckets<Path, ValueAt<Output, Path>>
+  string ? Path | Buckets<Path, WithTemporal<ValueAt<Output, Path>>>
   : never;
 
 /** What the option `groupBy` can be for records of the type `Output`. */
@@ -150,8 +152,8 @@ export type ArrayPath<Output, Path = PathOf<Output>> = Path extends string
 export interface TotalsOptions<Output, Of, By> extends WhereOption<Output> {
   /**
    * The field with the numbers, bigints, decimals or dates to add. Each element of an array counts,
-   * and null or a missing field adds nothing. With an array of up to 8 fields, `sum`, `min` and
-   * `max` are arrays, too. Default: only count the records.
+   * and null or a missing field adds nothing. With an array of up to 8 fields, `sum`, `min`, `max`
+   * and `mean` are arrays, too. Default: only count the records.
    */
   readonly of?: Of;
   /**
@@ -173,7 +175,7 @@ export interface TotalsOptions<Output, Of, By> extends WhereOption<Output> {
 /** The values that name the groups of one field of `groupBy`. */
 export type GroupOf<Output, Field> = Field extends Buckets<infer Path, unknown>
   ? ValueAt<Output, Path> | null
-  : QueryValue<Output, Field>;
+  : ValueAt<Output, Field> | NullAt<Output, Field>;
 
 /** The values that totals take from a path. A field without a type is taken to have numbers. */
 export type AmountAt<Output, Path> = IndexValue extends ValueAt<Output, Path>

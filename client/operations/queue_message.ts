@@ -10,6 +10,7 @@ import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { checkArgument, type OptionKinds } from "../calls/arguments.ts";
 import type { Key, Value } from "../calls/keys.ts";
+import { type TemporalTime, withoutTemporal } from "../calls/time.ts";
 import { inspect } from "../transport/runtime.ts";
 import { toDurationMs, toPriority } from "./queue_limits.ts";
 import { parseStored } from "../calls/stored_json.ts";
@@ -30,10 +31,15 @@ export interface MessageOptions {
    */
   readonly keepIdMs?: number;
   /**
-   * Milliseconds before the first delivery, by the cluster's clock. A negative delay counts as 0,
-   * so `dueAtMs - Date.now()` also works for a time that has passed. Default: 0.
+   * Milliseconds before the first delivery, by the cluster's clock. A negative delay counts as 0.
+   * Default: 0.
    */
   readonly delayMs?: number;
+  /**
+   * Instead of `delayMs`: the time of the first delivery, by this program's clock. If that time has
+   * passed, the message is due at once.
+   */
+  readonly dueAt?: Date | TemporalTime;
   /**
    * From -1,000,000 to 1,000,000. Among the messages that are due, the highest comes first.
    * Default: 0.
@@ -76,6 +82,7 @@ export const MESSAGE_OPTIONS = {
   id: "name",
   keepIdMs: "duration",
   delayMs: "number",
+  dueAt: "time",
   priority: "integer",
   orderingKey: "name",
   backoffMs: "durations",
@@ -301,7 +308,7 @@ export function enqueueRequest(
     value: message.value,
     id: message.id ?? "",
     keepIdMs: toDurationMs("keepIdMs", message.keepIdMs),
-    delayMs: toDurationMs("delayMs", Math.max(0, message.delayMs ?? 0))!,
+    delayMs: toDurationMs("delayMs", Math.max(0, delayMsOf(message)))!,
     priority: toPriority(message.priority),
     orderingKey: message.orderingKey ?? "",
     backoff: backoffOf(message.backoffMs),
@@ -309,6 +316,14 @@ export function enqueueRequest(
     timeoutMs: toDurationMs("timeLimitMs", message.timeLimitMs),
     rerun: message.rerun || undefined,
   };
+}
+
+function delayMsOf({ delayMs, dueAt }: MessageOptions): number {
+  if (dueAt === undefined) return delayMs ?? 0;
+  if (delayMs === undefined) {
+    return withoutTemporal(dueAt).getTime() - Date.now();
+  }
+  throw new TypeError("A message takes delayMs or dueAt, not both");
 }
 
 /** @internal */

@@ -10,6 +10,8 @@
  * @module
  */
 
+import type { TemporalTime } from "../calls/time.ts";
+
 /** The key of a property that exists only as a type. */
 export declare const VALUE: unique symbol;
 /** The key of a property that exists only as a type. */
@@ -23,19 +25,24 @@ export declare const ELEMENT: unique symbol;
 /** The key of a property that exists only as a type. */
 export declare const MEMBER: unique symbol;
 
+/** A bound for a field of the type `Value`. One condition may mix dates and times of Temporal. */
+export type Bound<Value> =
+  | NonNullable<Value>
+  | (Value extends Date | TemporalTime ? Date | TemporalTime : never);
+
 /**
  * The operators of {@linkcode is}, for a field of the type `Value`. All must hold. In an array, one
  * element must pass all of them but `not`. Only values of a bound's own type pass that bound.
  */
 export interface Operators<Value> {
   /** Above this value, in the order of an index. */
-  readonly gt?: NonNullable<Value> | IfDefined<NonNullable<Value>>;
+  readonly gt?: Bound<Value> | IfDefined<Bound<Value>>;
   /** At least this value. */
-  readonly gte?: NonNullable<Value> | IfDefined<NonNullable<Value>>;
+  readonly gte?: Bound<Value> | IfDefined<Bound<Value>>;
   /** Below this value. */
-  readonly lt?: NonNullable<Value> | IfDefined<NonNullable<Value>>;
+  readonly lt?: Bound<Value> | IfDefined<Bound<Value>>;
   /** At most this value. */
-  readonly lte?: NonNullable<Value> | IfDefined<NonNullable<Value>>;
+  readonly lte?: Bound<Value> | IfDefined<Bound<Value>>;
   /** Equal to one of these values. An empty array matches no record. */
   readonly anyOf?: readonly Value[] | IfDefined<readonly Value[]>;
   /**
