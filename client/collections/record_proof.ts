@@ -2,10 +2,6 @@
  * What the read of one doubtful record proves (`agreement.ts`): about that record, about the same
  * record under other schemas, and about the other records of its kind.
  *
- * A _kind_ is all records with the same version and the same gaps. The gaps are _uniform_ if the
- * schema treats them alike in all these records (`schema_description.ts`). `doubt_check.ts` uses
- * the proofs to read as few records as possible.
- *
  * @module
  */
 
@@ -19,22 +15,23 @@ import {
 } from "../../proto/formats/index_doubt.ts";
 import {
   type EntryRules,
-  type PropertyPath,
   RecordFields,
 } from "../../proto/formats/record_fields.ts";
 import { toBytes } from "../calls/keys.ts";
-import { isEqual, partAt } from "./difference.ts";
-import { hasSameEntries, readWithDefaults } from "./entry_comparison.ts";
+import { isEqual } from "./difference.ts";
+import { hasSameEntries, readWhole } from "./entry_comparison.ts";
 import { InvalidValueError } from "./invalid_value.ts";
 import {
   decodeCurrent,
   encode,
-  type ReadValue,
   type StoredJson,
   textOf,
   type ValueFormat,
 } from "./schema.ts";
 import { describePath } from "./schema_description.ts";
+
+/** Not `"null"`, because an index counts a gap as null anyway. */
+const FILLING = ["default", "transform", "untrusted"];
 
 /** @internal */
 export interface RecordProof {
@@ -62,8 +59,8 @@ export interface RecordProof {
 export class RecordProver {
   readonly #format: ValueFormat<unknown>;
   readonly #rules: EntryRules;
-  /** By kind: the paths of its gaps, or null if the schema may treat its records differently. */
-  readonly #uniformGaps = new Map<string, readonly PropertyPath[] | null>();
+  /** The results of `#mayFill`, by kind. */
+  readonly #filled = new Map<string, boolean>();
 
   constructor(format: ValueFormat<unknown>, rules: EntryRules) {
     this.#format = format;
@@ -76,23 +73,21 @@ export class RecordProver {
       return { verdict: "invalid", survivesUpgrades: false };
     }
     const { json, survivesUpgrades } = upgraded;
-    const gaps = this.#uniformGapsOf(kind);
-    let read;
+    const mayFill = this.#mayFill(kind);
+    let whole;
     try {
-      read = await readWithDefaults(json, this.#format);
+      whole = await readWhole(json, this.#format);
     } catch (error) {
       // After any other error than InvalidValueError, the next read may succeed. That only
-      // matters if the read could have other entries: because of an upgrade, or of a gap that isn't
-      // uniform. A uniform gap has no default but null, and an index counts a gap as null anyway.
+      // matters if the read could have other entries: because of an upgrade, or of a filled gap.
       const isSettled = error instanceof InvalidValueError ||
-        (survivesUpgrades && gaps !== null);
+        (survivesUpgrades && !mayFill);
       return { verdict: isSettled ? "invalid" : "undecided", survivesUpgrades };
     }
-    if (!hasSameEntries(stored, { whole: read.whole, rules: this.#rules })) {
+    if (!hasSameEntries(stored, { whole, rules: this.#rules })) {
       return { verdict: "disagrees", survivesUpgrades };
     }
-    const vouches = gaps !== null && !fillsAny(read, gaps);
-    return { verdict: vouches ? "vouches" : "agrees", survivesUpgrades };
+    return { verdict: mayFill ? "agrees" : "vouches", survivesUpgrades };
   }
 
   /** The record in the current version; null if an upgrade fails. */
@@ -118,17 +113,18 @@ export class RecordProver {
     return { json: { key, value }, survivesUpgrades };
   }
 
-  #uniformGapsOf(kind: string): readonly PropertyPath[] | null {
-    let gaps = this.#uniformGaps.get(kind);
-    if (gaps === undefined) {
-      const { schema } = this.#format, all = gapPathsOf(this.#rules);
-      gaps = gapsOfKind(kind).map(([at, depth]) =>
-        all[at]!.slice(0, depth + 1)
+  /** False if the schema is proved to fill the gaps of a kind with nothing but null. */
+  #mayFill(kind: string): boolean {
+    if (!this.#filled.has(kind)) {
+      const paths = gapPathsOf(this.#rules), { schema } = this.#format;
+      const mayFill = gapsOfKind(kind).some(([at, depth]) =>
+        FILLING.includes(
+          describePath(schema, paths[at]!.slice(0, depth + 1)).gap,
+        )
       );
-      if (gaps.some((gap) => !describePath(schema, gap).isUniform)) gaps = null;
-      this.#uniformGaps.set(kind, gaps);
+      this.#filled.set(kind, mayFill);
     }
-    return gaps;
+    return this.#filled.get(kind)!;
   }
 }
 
@@ -140,19 +136,4 @@ function hasOnlyGapsOf(
   return allSteps(record.parse(value)) === "record" &&
     allSteps(gapsOf(record, rules))
       .every((gap) => known.some((other) => isEqual(gap, other)));
-}
-
-/**
- * True if a read has filled a gap with anything but null. The record may still agree, because
- * another element of its array has that value, but the next record needn't.
- */
-function fillsAny(
-  { whole, added }: ReadValue,
-  gaps: readonly PropertyPath[],
-): boolean {
-  return added.some((path) => {
-    const names = path.filter((step) => typeof step === "string");
-    return partAt(whole, path) !== null &&
-      gaps.some((gap) => isEqual(gap, names));
-  });
 }

@@ -254,7 +254,9 @@ clientSteps("stale indexes", {
     await rejectsWith("INDEX_STALE", users.by("phone").count());
   },
 
-  async "only a schema without a description reads each record with a gap"(kv) {
+  async "only a schema of an untrusted library reads each record with a gap"(
+    kv,
+  ) {
     await putOld(kv, "slow/", 30);
     const { validate, jsonSchema } = User["~standard"];
     const readsWith = async (description: object) => {
@@ -267,7 +269,10 @@ clientSteps("stale indexes", {
       return reads;
     };
     assertEquals(
-      [await readsWith({ jsonSchema }), await readsWith({})],
+      [
+        await readsWith({ jsonSchema, vendor: "zod" }),
+        await readsWith({ jsonSchema, vendor: "effect" }),
+      ],
       [1, 30],
     );
   },

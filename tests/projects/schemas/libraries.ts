@@ -19,6 +19,7 @@ import Joi from "joi";
 import * as v from "valibot";
 import * as y from "yup";
 import { z } from "zod";
+import * as mini from "zod/mini";
 import { connect, type StandardSchema } from "../../../client/client.ts";
 import { describePath } from "../../../client/collections/schema_description.ts";
 import { RULES, type Schemas } from "../../client/collections/schema_rules.ts";
@@ -195,41 +196,47 @@ for (const [library, schemas] of Object.entries(libraries)) {
   console.log(library);
 }
 
-// One record vouches for all that lack a field only if the library describes a plain field.
-const isUniform = (schema: StandardSchema, path: string) =>
-  describePath(schema, [path]).isUniform;
-const described = [
-  arktype.account,
-  joi.account,
-  toStandardJsonSchema(valibot.account as v.GenericSchema),
-  Schema.toStandardJSONSchemaV1(
-    Schema.toStandardSchemaV1(
-      Schema.Struct({ nickname: Schema.optional(Schema.String) }),
-    ),
-  ),
-  type({ "nickname?": "Date | null" }),
+const wordsOf = (schema: StandardSchema, path: string) =>
+  Object.values(describePath(schema, path.split("."))).join(", ");
+const same = v.transform((value) => value), string = v.string();
+const place = v.object({ city: v.optional(string) });
+const fields: [v.GenericSchema, path: string, words: string][] = [
+  [v.date(), "", "shown, required"],
+  [v.nullish(v.pipe(string, v.trim(), v.brand("A"))), "", "shown, optional"],
+  [v.pipe(v.optional(string), v.check(() => true)), "", "shown, optional"],
+  [v.nullable(v.optional(string)), "", "shown, required"],
+  [v.nullish(string, null), "", "shown, null"],
+  [v.nullish(string, () => null), "", "shown, default"],
+  [v.optional(v.nullable(string, "a"), null), "", "shown, default"],
+  [v.optional(v.pipe(v.unknown(), same)), "", "transform, optional"],
+  [v.fallback(v.pipe(string, v.trim()), "a"), "", "transform, transform"],
+  [v.pipe(v.array(place), v.minLength(1)), ".city", "shown, optional"],
+  [v.looseObject({}), ".city", "shown, optional"],
+  [v.record(string, place), ".a.city", "shown, optional"],
+  [place, ".town", "absent, optional"],
+  [v.union([place, v.object({})]), ".city", "union, optional"],
+  [v.intersect([place, v.object({})]), ".city", "shown, optional"],
+  [v.pipe(place, v.check(() => true)), ".city", "shown, refinement"],
+  [v.pipe(v.unknown(), same, place), ".city", "transform, transform"],
+  [v.lazy(() => place), ".city", "transform, transform"],
 ];
-for (const schema of described) equal(isUniform(schema, "nickname"), true);
-const varying = [
-  valibot.account,
-  effect.account,
-  yup.account,
-  type({ "nickname?": "string" }).pipe((user) => user),
-  type({ "nickname?": "string", a: "1" }).or({
-    nickname: "string = ''",
-    a: "2",
-  }),
-  Joi.object({ nickname: Joi.string().default((user) => user.name) }),
-  Joi.object({ a: Joi.any(), nickname: Joi.string().default(Joi.ref("a")) }),
-  Joi.object({
-    a: Joi.any(),
-    nickname: Joi.string().when("a", {
-      is: 1,
-      then: Joi.string().default("x"),
-    }),
-  }),
-];
-for (const schema of varying) equal(isUniform(schema, "nickname"), false);
+for (const [field, path, words] of fields) {
+  const schema = v.object({ field });
+  for (const form of [schema, toStandardJsonSchema(schema)]) {
+    equal(wordsOf(form, `field${path}`), words);
+    if (path === "") continue;
+    equal(wordsOf(toStandardJsonSchema(field), path.slice(1)), words);
+  }
+}
+const small = mini.object({
+  city: mini.optional(mini.string().check(mini.trim())),
+  plan: mini._default(mini.string(), "free"),
+});
+equal(wordsOf(small, "city"), "shown, optional");
+equal(wordsOf(small, "plan"), "shown, default");
+for (const { account } of [arktype, effect, yup, joi]) {
+  equal(wordsOf(account, "nickname"), "untrusted, untrusted");
+}
 
 // The guides warn of these two habits of Joi.
 const strict = kv.collection(
