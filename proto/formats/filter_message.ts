@@ -8,7 +8,7 @@
 
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { DkvError } from "../../base/errors.ts";
-import { namesOf } from "./field_path.ts";
+import { namesOf, type OptionalPath } from "./field_path.ts";
 import type { PropertyPath } from "./record_fields.ts";
 
 /** The message `FieldCondition`. */
@@ -53,9 +53,11 @@ export interface FilterMessage extends Conditions {
    * Set by each scan of a collection, whose upgrades or defaults can make a read differ from the
    * stored record. The node leaves the records that may differ to the client, which tests them.
    */
-  readonly form?:
-    | { readonly upgrades: number; readonly hasDefaults: boolean }
-    | undefined;
+  readonly form?: {
+    readonly upgrades: number;
+    readonly hasDefaults: boolean;
+    readonly optionalPaths?: readonly OptionalPath[];
+  } | undefined;
 }
 
 /** What a scan adds up. The message has either a `plan`, or a single `of` and `groupBy`. */
@@ -143,6 +145,14 @@ export function checkSize(message: FilterMessage): void {
     filterValuesMax: CLIENT_LIMITS.filterValuesMax,
   });
   checkLimit([size.bytes, "bytes"], {
+    filterBytesMax: CLIENT_LIMITS.filterBytesMax,
+  });
+  // Each of these paths is one of the filter, where each name has counted for at least a byte.
+  let optional = 0;
+  for (const { names, depths } of message.form?.optionalPaths ?? []) {
+    optional += Math.max(1, names.length, depths.length, bytesOf(names));
+  }
+  checkLimit([optional, "bytes in its optional paths"], {
     filterBytesMax: CLIENT_LIMITS.filterBytesMax,
   });
   for (const { bounds } of plan.groupBy) {

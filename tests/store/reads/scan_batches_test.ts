@@ -247,7 +247,11 @@ function randomScan(
     totals,
     reverse: topic % 2 === 1,
     limit: totals ? 0 : random.pick([0, 0, 3, 70]),
-    form: random.pick([undefined, { upgrades: 0, hasDefaults: true }]),
+    form: random.pick([undefined, {
+      upgrades: 0,
+      hasDefaults: true,
+      optionalPaths: [],
+    }]),
     ignored: random.chance(200) ? [low, high + 1].map(keyOf).map(rangeOf) : [],
   });
 }
