@@ -19,6 +19,7 @@ import { isBytes } from "../../base/realms.ts";
 import { toLatin1 } from "../../base/encoding/latin1.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { shardKeyOf } from "../../proto/formats/shard_key.ts";
+import { KEY_VALUE_GET } from "../../proto/generated/kvstore_client.ts";
 import { type CallOptions, checkBytes } from "../calls/arguments.ts";
 import { bytesIn, copyPlainData } from "../calls/plain_data.ts";
 import { type Key, nameOf, toBytes } from "../calls/keys.ts";
@@ -29,6 +30,8 @@ import type {
   SnapshotOptions,
 } from "../operations/options.ts";
 import type { Prefix } from "../calls/prefix.ts";
+import { NodeAffinity } from "../transport/node_affinity.ts";
+import { staleState } from "./list.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "../calls/result.ts";
 import type { Deadline } from "../transport/deadline.ts";
@@ -45,11 +48,12 @@ const GET_MANY_BYTES = 4500;
 /**
  * Reads several keys. It reads each group in the first of these ways that applies:
  *
- * 1. With `allowStale` or a `revision`, or if the group has one key: a get for each key.
- * 2. If the keys and their entries fit into one transaction: that transaction.
- * 3. A get for each key, all at one current revision.
+ * 1. With a `revision`, or if the group has one key: a get for each key.
+ * 2. With `allowStale`: a get for each key, all at the revision that one node has reached.
+ * 3. If the keys and their entries fit into one transaction: that transaction.
+ * 4. A get for each key, all at one current revision.
  *
- * So keys with the same shard key are read at one revision, unless the read is stale.
+ * So keys with the same shard key are read at one revision.
  *
  * @internal
  */
@@ -71,11 +75,11 @@ export async function getMany(
   }
   const entries = new Map<Key, Entry | null>();
   const deadline = requests.deadline(options);
-  const isCurrent = !options.allowStale && !options.revision;
+  const getGroup = options.allowStale ? getStale : getTogether;
   deadline.addBytes(GET_MANY_BYTES);
   await Promise.all(groups.map(async (group) => {
-    const found = isCurrent && group.length > 1
-      ? await getTogether(requests, group, deadline)
+    const found = !options.revision && group.length > 1
+      ? await getGroup(requests, group, deadline)
       : await getEach(requests, group, options);
     for (const [at, key] of group.entries()) {
       entries.set(key, found[at] ?? null);
@@ -85,8 +89,43 @@ export async function getMany(
 }
 
 /**
- * Reads a group in the second or third way of {@linkcode getMany}. `Requests.snapshot` finds the
- * revision for the third way: it reads no values, and returns a revision that includes this
+ * Reads a group in the second way of {@linkcode getMany}. The pipeline sends the gets to any node.
+ * A node without a leader may lack the revision, so the node that has told it answers these gets.
+ */
+async function getStale(
+  requests: Requests,
+  keys: readonly Key[],
+  deadline: Deadline,
+): Promise<(Entry | null)[]> {
+  const { prefix } = requests, first = prefix.key(keys[0]!);
+  const owner = requests.ownerOf(first);
+  const read = { allowStale: true, affinity: new NodeAffinity() };
+  const state = {
+    ...await staleState(owner, { key: first, read, ...deadline.left() }),
+    allowStale: true,
+  };
+  const options = { ...state, ...deadline.left() };
+  return await Promise.all(
+    keys.map((key) =>
+      requests.get(key, options).catch(async (error) => {
+        if (
+          !hasCode(error, "REVISION_FUTURE") &&
+          !hasCode(error, "REVISION_COMPACTED")
+        ) throw error;
+        const request = { ...state, key: prefix.key(key) };
+        const { entry } = await owner.call(KEY_VALUE_GET, request, {
+          read,
+          ...deadline.left(),
+        });
+        return entry && prefix.entry(entry);
+      })
+    ),
+  );
+}
+
+/**
+ * Reads a group in the third or fourth way of {@linkcode getMany}. `Requests.snapshot` finds the
+ * revision for the fourth way: it reads no values, and returns a revision that includes this
  * client's earlier writes of the given keys.
  */
 async function getTogether(
