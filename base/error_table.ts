@@ -202,7 +202,7 @@ export const ERROR_TABLE = {
     http: 409,
     advice: "choose another value, or change the other record first",
   },
-  /** A key of an undo has changed or can't go back, or a revert without an end would delete. */
+  /** A key of an undo has changed or can't go back, or a revert has no end. */
   UNDO_REFUSED: {
     class: "precondition",
     grpc: 9,

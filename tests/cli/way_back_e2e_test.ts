@@ -5,6 +5,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import type { Client } from "../../mod.ts";
+import { passedMoment } from "../client/helpers.ts";
 import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import {
   denoArgs,
@@ -69,7 +70,8 @@ clusterTest(
       for (const value of ["paid", "shipped", "paid"]) {
         const { wayBack, written } = await runDisturbed(place, line);
         await assertContents(kv, { value, written });
-        line = `dkv revert ${wayBack} ${keys}`;
+        const until = (await passedMoment(kv)).toJSON();
+        line = `dkv revert ${wayBack} --until ${until} ${keys}`;
       }
     }
   },

@@ -15,8 +15,10 @@ import { HISTORY_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { CommandLine } from "../cli/command_line.ts";
 import { rawCalls } from "../harness/raw_calls.ts";
 import {
+  asUserOf,
   clientSteps,
   inEachKind,
+  inEachLayout,
   keysOf,
   passedMoment,
   rejectsWith,
@@ -125,7 +127,7 @@ clientSteps("careless selections", {
     assertEquals(reverted, 1);
   },
 
-  "a revert without an end deletes nothing": inEachKind(async (kv) => {
+  "a revert needs an end": inEachKind(async (kv) => {
     const history = new History(kv);
     await kv.put("ann/1", "old");
     const all = { prefix: "", since: await passedMoment(kv) };
@@ -134,7 +136,7 @@ clientSteps("careless selections", {
     await passedMoment(kv);
     const error = await rejectsWith("UNDO_REFUSED", history.revert(all));
     assert(error.noEffect);
-    assertStringIncludes(error.message, '"eve/2"');
+    assertStringIncludes(error.message, "deletedOnly");
     const preview = await history.revert({ ...all, dryRun: true });
     assertEquals([preview.reverted, preview.deleted], [2, 1]);
     assertEquals(await keysOf(kv, ""), ["eve/2"]);
@@ -147,23 +149,42 @@ clientSteps("careless selections", {
     assertEquals(await keysOf(kv, ""), ["ann/1", "eve/3"]);
   }),
 
-  async "a new key that a revert would leave alone doesn't stop it"(kv) {
-    await using lease = await kv.lease({ ttlMs: 3_600_000 });
-    const { revision: since } = await kv.put("host/list", "old");
-    await kv.put("host/list", "new");
-    await kv.put("host/a", "", { lease: lease.id });
-    const { reverted, deleted, skipped } = await new History(kv)
-      .revert({ prefix: "host/", since });
-    assertEquals([reverted, deleted, skipped], [1, 0, 1]);
+  async "a revert that is repeated undoes no later write"(kv) {
+    const history = new History(kv);
+    const { revision: since } = await kv.put("wallet/ann", "100");
+    await kv.put("wallet/ann", "0");
+    const wallets = { prefix: "wallet/", since };
+    await rejectsWith("UNDO_REFUSED", history.revert(wallets));
+    const period = { ...wallets, until: await passedMoment(kv) };
+    assertEquals((await history.revert(period)).reverted, 1);
+    await kv.increment("wallet/ann", { by: 50 });
+    assertEquals((await history.revert(period)).conflicts, 1);
+    assertEquals((await kv.get("wallet/ann"))?.text(), "150");
   },
 
+  "the refusal follows the check of permissions": inEachLayout(
+    async (kv, layout) => {
+      await kv.put("ann/1", "old");
+      const since = await passedMoment(kv);
+      await kv.put("ann/1", "new");
+      const keys = { prefix: "bob/" }, readable = { prefix: "ann/" };
+      await asUserOf({ ...layout, keys, readable }, async (bob) => {
+        const revert = (prefix: string) =>
+          new History(bob).revert({ prefix, since });
+        await rejectsWith("PERMISSION_DENIED", revert("ann/"));
+        await rejectsWith("PERMISSION_DENIED", revert("eve/"));
+      });
+    },
+  ),
+
   async "a node refuses such a revert, too"(kv) {
+    await kv.put("raw/new", "old");
     const { revision } = await kv.put("raw/new", "");
     const range = toRange({ prefix: "raw/" });
     const revert = { range, fromRevision: revision - 1, toRevision: 0 };
     const call = rawCalls(kv).call(HISTORY_METHODS.Revert, revert);
     await rejectsWith("UNDO_REFUSED", call);
-    assertEquals(await keysOf(kv, "raw/"), ["raw/new"]);
+    assertEquals((await kv.get("raw/new"))?.modRevision, revision);
   },
 
   async "dkv revert prints the line with the end"(kv, cluster) {

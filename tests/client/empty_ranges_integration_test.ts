@@ -81,7 +81,7 @@ clientSteps("empty ranges", {
     const history = new History(kv);
     const { revision } = await kv.put("log/2", "{}");
     const deleted = (await kv.delete("log/2")).revision!;
-    const period = { range, since: revision };
+    const period = { range, since: revision, until: deleted };
     assertEquals(await (await history.diff(period)).list().toArray(), []);
     assertEquals((await history.revert(period)).reverted, 0);
     assertEquals(

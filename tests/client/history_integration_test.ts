@@ -303,10 +303,8 @@ clientSteps("history", {
       const { revision: since } = await fares.put("OSL", 2);
       await fares.put("OSL", 20);
       await kv.prefix("bus/").queue("mail").enqueue("");
-      const { leftOut } = await new History(fares).revert({
-        prefix: "",
-        since,
-      });
+      const diff = await new History(fares).diff({ prefix: "", since });
+      const { leftOut } = await diff.revert();
       assertEquals(leftOut.map(({ kind }) => kind), ["queues"]);
       assertEquals(await fares.get("OSL"), 2);
     },
@@ -333,7 +331,8 @@ clientSteps("history", {
       reverted = count;
       compacting ??= new Admin(kv).compact(revision);
     };
-    const revert = () => history.revert({ prefix: "k/", since, onProgress });
+    const revert = async () =>
+      (await history.diff({ prefix: "k/", since })).revert({ onProgress });
     const { cause, message } = await rejectsWith("OUTCOME_UNKNOWN", revert());
     assert(hasCode(cause, "REVISION_COMPACTED"), message);
     assertStringIncludes(message, `after at least ${counted(reverted, "key")}`);

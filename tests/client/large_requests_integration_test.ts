@@ -15,7 +15,7 @@ import { LowLevel } from "../../client/low_level.ts";
 import { isAnswer } from "../../client/transport/retry.ts";
 import { runOn } from "../harness/dkv.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
-import { clientSteps, rejectsWith } from "./helpers.ts";
+import { clientSteps, passedMoment, rejectsWith } from "./helpers.ts";
 
 const LARGEST = Buffer.alloc(LIMITS.valueBytesMax, "a");
 const KEYS = Array.from(
@@ -65,13 +65,15 @@ clientSteps("large requests", {
     const { revision } = await kv.put("photo", LARGEST);
     const file = cluster.path("export.jsonl");
     await runOn(cluster, "export", "--file", file);
-    for (
-      const command of [
-        ["revert", "photo", `--revision=${revision}`],
-        ["import", file],
-      ]
-    ) {
+    const commands = [
+      (
+        until: string,
+      ) => ["revert", "photo", `--revision=${revision}`, `--until=${until}`],
+      () => ["import", file],
+    ];
+    for (const commandOf of commands) {
       await kv.put("photo", "lost");
+      const command = commandOf((await passedMoment(kv)).toJSON());
       const { code, err } = await runOn(cluster, ...command, "--timeout=60s");
       assertEquals(code, 0, err);
       assertLargest(await kv.get("photo"));

@@ -545,7 +545,14 @@ clusterTest(
       ),
     );
     assertEquals(
-      (await dkv("revert", "--prefix=", "--at", at)).out,
+      (await dkv(
+        "revert",
+        "--prefix=",
+        "--at",
+        at,
+        "--until",
+        await momentOf(kv),
+      )).out,
       "6 keys reverted\n",
     );
     assertEquals([...(await stateOf(kv)).keys()], keys);
@@ -599,6 +606,7 @@ clusterTest(
       "--prefix=k",
       "--partial",
       `--revision=${revision}`,
+      `--until=${await momentOf(kv)}`,
     ];
     assertMatch(
       await dkv(...revert, "--dry-run"),

@@ -93,7 +93,7 @@ async function long(cluster: TestCluster, nodes: ObservedNodes): Promise<void> {
   const { history } = (await kv.databases.list()).databases[0]!;
   report(`${status.revision - revision} revisions, ${status.diskBytes} bytes`);
   report(`history: ${JSON.stringify(history)}`);
-  await new History(kv).revert({ prefix, since });
+  await (await new History(kv).diff({ prefix, since })).revert();
   await check(kv, { nodes, count: ORDERS_OF_LONG });
 }
 
@@ -128,11 +128,9 @@ async function late(cluster: TestCluster, nodes: ObservedNodes): Promise<void> {
   report(`the revert begins, ${await leftMs()} ms from the end of the history`);
   const [{ count }] = await Promise.all([
     closedLoop(write, { inFlight: 4, signal: ended.signal }),
-    new History(kv).revert({
-      prefix,
-      since,
-      onProgress: (count) => reverted = count,
-    }).finally(() => ended.abort()),
+    new History(kv).diff({ prefix, since })
+      .then((diff) => diff.revert({ onProgress: (count) => reverted = count }))
+      .finally(() => ended.abort()),
     killLeader(),
   ]);
   report(`reverted ${reverted} records beside ${count} writes`);

@@ -97,7 +97,13 @@ async function deleteAndRevert(site: Site, began: Date): Promise<void> {
   const all = ["--prefix", STORED_PREFIX, "--partial", "--database", DATABASE];
   await runDkv(site, ["del", ...all]);
   await checkStored(site.kv, 0);
-  await runDkv(site, ["revert", ...all, "--at", began.toISOString()]);
+  await runDkv(site, [
+    "revert",
+    "--deleted",
+    ...all,
+    "--at",
+    began.toISOString(),
+  ]);
 }
 
 async function split({ cluster, kv }: Site): Promise<void> {

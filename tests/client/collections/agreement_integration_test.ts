@@ -118,7 +118,8 @@ clientSteps("stale indexes", {
     assertEquals(await users.by("phone").count(), 1);
     await users.migrate();
     await rejectsWith("UNIQUE_VIOLATION", users.put("bob", bob));
-    await new History(kv).revert({ prefix: "unique/", since: revision });
+    await (await new History(kv).diff({ prefix: "unique/", since: revision }))
+      .revert();
     await rejectsWith("INDEX_STALE", users.put("bob", bob));
   },
 

@@ -174,7 +174,9 @@ async function checkOvertakenUpdate(pages: Pages): Promise<void> {
   let calls = 0;
   const outcome = await pages.update("a", async (old) => {
     calls++;
-    await pages.raw.put("a", '{"title":"theirs"}');
+    await pages.raw.outsideTransaction(() =>
+      pages.raw.put("a", '{"title":"theirs"}')
+    );
     return old!;
   }, { modRevision: raced.revision });
   assertEquals([outcome, calls], [REFUSED, 1]);

@@ -187,10 +187,7 @@ clientSteps(
         (await Array.fromAsync(diff.list(), ({ key }) => key)).sort(),
         keys,
       );
-      const { reverted, conflicts } = await new History(web).revert({
-        prefix: "",
-        since,
-      });
+      const { reverted, conflicts } = await diff.revert();
       assertEquals([reverted, conflicts], [keys.length, 0]);
       const pages = await Array.fromAsync(
         new Admin(web).browse(),

@@ -95,11 +95,10 @@ const KEYS = scenarios(async ({ kv }) => {
       tx.put("a", `${(await tx.get("a"))?.text()}0`)
     ),
   "LowLevel.batch": (kv) =>
-    new LowLevel(kv).batch([{ type: "delete", key: "a" }, {
-      type: "put",
-      key: "b",
-      value: "",
-    }]),
+    new LowLevel(kv).batch([
+      { type: "delete", key: "a" },
+      { type: "put", key: "b", value: "" },
+    ]),
   "KeyValue.update": (kv) => kv.update("a", (old) => `${old}`),
   "KeyValue.increment": (kv) => kv.increment("a"),
   "KeyValue.min": (kv) => kv.min("a", 1),
@@ -677,7 +676,11 @@ const REVERTS = [
   // One key more than a page has.
   ...scenarios(deletedKeys(101), {
     "History.revert": (revision, { kv }) =>
-      new History(kv).revert({ prefix: "", since: revision - 1 }),
+      new History(kv).revert({
+        prefix: "",
+        since: revision - 1,
+        until: revision,
+      }),
   }),
   ...scenarios(deletedKeys(1), {
     "History.undo": (revision, { kv }) =>

@@ -16,7 +16,14 @@ import { eventually } from "../../harness/cluster.ts";
 import { runOn } from "../../harness/dkv.ts";
 import { ETCD_API, GrpcClient } from "../../harness/grpc_client.ts";
 import { rawCalls } from "../../harness/raw_calls.ts";
-import { aborted, clientSteps, create, open, rejectsWith } from "../helpers.ts";
+import {
+  aborted,
+  clientSteps,
+  create,
+  open,
+  passedMoment,
+  rejectsWith,
+} from "../helpers.ts";
 
 const quiet = { onError: () => {} };
 
@@ -245,7 +252,13 @@ clientSteps("queue", {
     await queue.enqueue("waiting");
     assertEquals(await kv.count(), 1);
     await kv.deleteRange({ prefix: "" });
-    await runOn(cluster, "revert", "--prefix=app/", `--revision=${revision}`);
+    await runOn(
+      cluster,
+      "revert",
+      "--prefix=app/",
+      `--revision=${revision}`,
+      `--until=${(await passedMoment(all)).toJSON()}`,
+    );
     assertEquals((await kv.get("setting"))?.text(), "good");
     const texts = Array.fromAsync(queue.messages("ready"), (one) => one.text());
     assertEquals(await texts, ["waiting"]);

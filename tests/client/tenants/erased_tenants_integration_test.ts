@@ -131,7 +131,8 @@ clientSteps("erased tenants", {
     const { revision } = await kv.delete("umbrella/a");
     await kv.tenants.erase("umbrella");
     const undo = () => history.undo({ key: "umbrella/a", revision: revision! });
-    const revert = () => history.revert({ prefix: "umbrella/", since });
+    const revert = () =>
+      history.revert({ prefix: "umbrella/", since, until: revision });
     for (const call of [undo, revert]) {
       await rejectsWith("TENANT_ERASED", call());
     }

@@ -44,6 +44,7 @@ programTest(
       cluster,
       "revert",
       "/registry/configmaps/kube-system/settings",
+      "--deleted",
       `--revision=${metadata.resourceVersion}`,
     );
     assertEquals(code, 0, err);

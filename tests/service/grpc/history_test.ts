@@ -89,3 +89,17 @@ Deno.test("history: the retry of a revert goes on where the stored write has end
   assertEquals(await revert({ ...ALL, end: "c" }), { ...counts, next: "" });
   assertEquals(await revert(ALL), { ...counts, next: "c" });
 });
+
+Deno.test("history: the retry of a revert skips no key if its page has lost one and gained another", async () => {
+  const keys = ["a", "b", "c", "d"];
+  const revert = await toRevert({
+    before: keys.map((key) => put(key, "old")),
+    changes: keys.map((key) => put(key, "bad")),
+    later: [],
+  });
+  const counts = { reverted: 2, deleted: 0, conflicts: 0 };
+  assertEquals(await revert({ ...ALL, end: "c" }), { ...counts, next: "" });
+  for (const end of ["d", ALL.end]) {
+    assertEquals(await revert({ start: "b", end }), { ...counts, next: "c" });
+  }
+});
