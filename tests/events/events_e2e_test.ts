@@ -339,14 +339,11 @@ clusterTest(
     using etcd = await GrpcClient.open(cluster.address(cutOff), ETCD_API);
     using elsewhere = await GrpcClient.open(cluster.address(other), ETCD_API);
     const lease = await grant({ etcd, metadata: () => ({}) });
-    const abort = new AbortController();
+    const abort = new AbortController(), { signal } = abort;
     const wait = async (name: string) => {
       const holder = await holdInEtcd(root, name);
-      etcd.unary(
-        "Lock.Lock",
-        { name: bytes(name), lease },
-        { signal: abort.signal },
-      ).catch(() => {});
+      etcd.unary("Lock.Lock", { name: bytes(name), lease }, { signal })
+        .catch(() => {});
       await queued({ root, name }, 2);
       return holder;
     };

@@ -183,11 +183,8 @@ clusterTest(
     const failed = await runOn(cluster, "backup", path);
     assertMatch(failed.err, /lonely#0.*BACKUP_INCOMPLETE/);
     assertEquals(await savedKeys(path), keys);
-    assert(
-      ![...Deno.readDirSync(cluster.path("."))].some(({ name }) =>
-        name.endsWith(".partial")
-      ),
-    );
+    const files = [...Deno.readDirSync(cluster.path("."))];
+    assert(!files.some(({ name }) => name.endsWith(".partial")));
   },
 );
 

@@ -23,6 +23,8 @@ async function addRestrictedUser(users: Users, name: string): Promise<void> {
   await users.grantRole(name, name);
 }
 
+const encoder = new TextEncoder();
+
 kindsTest(
   "indexes: a violation names the other record only to a caller who may read it",
   { ...ONE_NODE, secure: true },
@@ -56,7 +58,6 @@ kindsTest(
       ...ETCD_API,
       tls: cluster.tls,
     });
-    const encoder = new TextEncoder();
     using grpc = await GrpcClient.open(cluster.addresses[0]!, {
       tls: cluster.tls,
     });
