@@ -9,7 +9,7 @@
  * The packages that browsers load as modules, with their dependencies. `imports.json` pins the
  * versions.
  */
-export const BROWSER_PACKAGES: readonly string[] = [
+const BROWSER_PACKAGES: readonly string[] = [
   "@codemirror/commands",
   "@codemirror/lang-json",
   "@codemirror/language",

@@ -5,10 +5,11 @@
  * @module
  */
 
-import { readdirSync, rmSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import * as esbuild from "esbuild";
 import { assert } from "../../base/errors.ts";
 import importMap from "../../imports.json" with { type: "json" };
+import { LIBRARIES_FOLDER } from "../npm_manifests.ts";
 
 /**
  * The libraries that dkv loads with `import defer`. esbuild can't defer a module inside a bundle,
@@ -29,22 +30,23 @@ const DEFINE_REQUIRE =
 const PACKAGE_FOLDER_REGEXP = /^.*node_modules\/(@[^/]+\/)?[^/]+/;
 const NOTICE_FILE_REGEXP = /^(licen[cs]e|notice|copying)/i;
 
-/** The libraries of `imports.json`, installed in a temporary folder until they are disposed. */
-export class Libraries implements Disposable {
+/** The libraries of `imports.json`, installed where esbuild can find them. */
+export class Libraries {
   readonly #root: string;
-  readonly #folder: string;
   /** The folders of the packages from which a bundle has taken a file. */
   readonly #bundled = new Set<string>();
 
   /** Installs the versions of the checkout's `deno.lock`. `root` has a final slash. */
-  constructor(root: string, folder: string) {
+  constructor(root: string) {
     this.#root = root;
-    this.#folder = folder;
+    const folder = root + LIBRARIES_FOLDER;
     const imports = Object.fromEntries(
       Object.entries(importMap.imports)
         .filter(([, target]) => target.startsWith("npm:")),
     );
-    Deno.mkdirSync(folder);
+    // Several builds may run at once.
+    using lock = Deno.createSync(`${folder}/install.lock`);
+    lock.lockSync(true);
     Deno.copyFileSync(`${root}deno.lock`, `${folder}/deno.lock`);
     Deno.writeTextFileSync(
       `${folder}/deno.json`,
@@ -63,7 +65,7 @@ export class Libraries implements Disposable {
       ...options,
       packages: "bundle",
       external: [TRACING],
-      nodePaths: [`${this.#folder}/node_modules`],
+      nodePaths: [`${this.#root}${LIBRARIES_FOLDER}/node_modules`],
       legalComments: "none",
       metafile: true,
     });
@@ -97,10 +99,6 @@ export class Libraries implements Disposable {
       "This package contains the following libraries.",
       ...[...texts].sort(),
     ].join(`\n\n${"=".repeat(80)}\n`) + "\n";
-  }
-
-  [Symbol.dispose](): void {
-    rmSync(this.#folder, { recursive: true });
   }
 }
 

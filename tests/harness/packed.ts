@@ -82,23 +82,32 @@ export class PackedProject {
     return outputOf(args, { command, cwd: this.path, env });
   }
 
-  /**
-   * Does what `npx --no-install dkv cluster` does, with the nodes of the project. npx hides its
-   * exit code after SIGTERM, so the test starts the command of the package itself.
-   */
-  startCluster(): ClusterTask {
-    const bin = Deno.realPathSync(`${this.path}/node_modules/dkv`) + "/" +
-      JSON.parse(
-        Deno.readTextFileSync(`${this.path}/node_modules/dkv/package.json`),
-      ).bin.dkv;
-    const shipped = bin.replace(/bin\/dkv.js$/, "config/nodes.json");
+  /** The path of the installed command `dkv`. */
+  get #bin(): string {
+    const folder = Deno.realPathSync(`${this.path}/node_modules/dkv`);
+    const { bin } = JSON.parse(Deno.readTextFileSync(`${folder}/package.json`));
+    return `${folder}/${bin.dkv}`;
+  }
+
+  /** Writes the package's `config/nodes.json`, with the nodes of the project. */
+  writeConfig(): void {
+    const shipped = this.#bin.replace(/bin\/dkv.js$/, "config/nodes.json");
     const config = {
       ...JSON.parse(Deno.readTextFileSync(shipped)),
       nodes: this.nodes,
     };
     Deno.mkdirSync(`${this.path}/config`, { recursive: true });
     this.write("config/nodes.json", JSON.stringify(config));
-    return new ClusterTask("node", { args: [bin, "cluster"], cwd: this.path });
+  }
+
+  /**
+   * Does what `npx --no-install dkv cluster` does, with the nodes of the project. npx hides its
+   * exit code after SIGTERM, so the test starts the command of the package itself.
+   */
+  startCluster(): ClusterTask {
+    this.writeConfig();
+    const args = [this.#bin, "cluster"];
+    return new ClusterTask("node", { args, cwd: this.path });
   }
 
   write(name: string, text: string): void {
