@@ -3,7 +3,7 @@
  * in the files before clients do.
  *
  * Issuers are matched by name and key identifier. The signatures are left to the TLS handshake:
- * Deno 2.9.3's `X509Certificate.verify` rejects valid ones
+ * Deno 2.9.11's `X509Certificate.verify` rejects valid ones with RSA-PSS
  * (`scripts/workarounds/deno-x509-verify.sh`). So this module must never decide whether to trust a
  * certificate.
  *

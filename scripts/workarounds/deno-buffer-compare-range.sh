@@ -1,15 +1,15 @@
 #!/bin/sh
-# Deno 2.9.3: `source.compare(target, targetStart, targetEnd, sourceStart, sourceEnd)` of node:buffer
+# Deno 2.9.11: `source.compare(target, targetStart, targetEnd, sourceStart, sourceEnd)` of node:buffer
 # checks targetEnd against the length of the source. So it throws if a short key is compared with a
 # range far into a page, although both ranges are valid. Without the last two arguments, it works.
 # store/lsm/encoded_key.ts compares subarrays instead.
 #
 # Output seen: node 0 0, deno ERR_OUT_OF_RANGE 0
 set -eu
+deno=$("$(dirname "$0")/../../.ci/deno" eval 'console.log(Deno.execPath())')
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
-npm install --silent --prefix . deno@2.9.3
 cat >compare.mjs <<'JS'
 import { Buffer } from "node:buffer";
 function compare(...offsets) {
@@ -21,6 +21,6 @@ function compare(...offsets) {
 }
 console.log(`${compare(3, 6, 0, 3)} ${compare(3, 6)}`);
 JS
-seen="node $(node compare.mjs), deno $(node_modules/.bin/deno run compare.mjs)"
+seen="node $(node compare.mjs), deno $("$deno" run compare.mjs)"
 echo "$seen"
 [ "$seen" = "node 0 0, deno ERR_OUT_OF_RANGE 0" ]

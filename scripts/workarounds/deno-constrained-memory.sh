@@ -1,15 +1,15 @@
 #!/bin/sh
-# Deno 2.9.3: process.constrainedMemory() misses the limit of a container with cgroup v1. Docker mounts only
+# Deno 2.9.11: process.constrainedMemory() misses the limit of a container with cgroup v1. Docker mounts only
 # the container's own cgroup there, while /proc/self/cgroup has its path on the host. Node 26 then reads the
 # limit at the root of the mount; Deno returns 0. So base/resources/memory.ts reads that file itself.
 # The files here are stand-ins in a private mount namespace, which needs root.
 #
 # Output seen: node 536870912 deno 0
 set -eu
+deno=$("$(dirname "$0")/../../.ci/deno" eval 'console.log(Deno.execPath())')
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
-npm install --silent --prefix . deno@2.9.3
 echo 4:memory:/docker/0123abcd >cgroup
 echo 'import process from "node:process"; console.log(String(process.constrainedMemory()));' >limit.mjs
 cat >container.sh <<'SH'
@@ -20,7 +20,6 @@ mount --bind cgroup /proc/$$/cgroup
 exec "$@"
 SH
 inside() { unshare --mount --propagation private sh -e container.sh "$@"; }
-node_modules/.bin/deno --version >/dev/null # The wrapper fetches the program.
-seen="node $(inside node limit.mjs) deno $(inside node_modules/deno/deno run limit.mjs)"
+seen="node $(inside node limit.mjs) deno $(inside "$deno" run --allow-sys=systemMemoryInfo limit.mjs)"
 echo "$seen"
 [ "$seen" = "node 536870912 deno 0" ]

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Deno 2.9.3: a file can be used while its syncData() runs in the background, but only if the process
+# Deno 2.9.11: a file can be used while its syncData() runs in the background, but only if the process
 # had a free file descriptor when the sync began. Otherwise, calls on the open file throw
 # Deno.errors.Busy, which doesn't name the shortage. A log that appends during its sync therefore
 # needs a spare descriptor (cluster/disk/errors.ts).
@@ -8,10 +8,10 @@
 #   ok, ok
 #   Busy: file busy, Busy: Resource is unavailable because it is in use by a promise
 set -eu
+deno=$("$(dirname "$0")/../../.ci/deno" eval 'console.log(Deno.execPath())')
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
-npm install --silent --prefix . deno@2.9.3
 cat >sync.mjs <<'JS'
 const log = Deno.createSync("log");
 function outcomeOf(call) {
@@ -32,7 +32,7 @@ await useDuringSync();
 while (outcomeOf(() => Deno.openSync("log")) === "ok");
 await useDuringSync();
 JS
-seen=$(ulimit -n 128 && node_modules/.bin/deno run --allow-read --allow-write sync.mjs)
+seen=$(ulimit -n 128 && "$deno" run --allow-read --allow-write sync.mjs)
 echo "$seen"
 [ "$seen" = "ok, ok
 Busy: file busy, Busy: Resource is unavailable because it is in use by a promise" ]

@@ -1,14 +1,14 @@
 #!/bin/bash
-# Deno 2.9.3: X509Certificate.verify of node:crypto returns false for valid certificates that are signed
-# with RSA-PSS, or with a hash of another size than the curve. OpenSSL accepts them all. Company CAs issue
-# such certificates, so base/tls/chain.ts doesn't use this method.
+# Deno 2.9.11: X509Certificate.verify of node:crypto returns false for valid certificates that are signed
+# with RSA-PSS. OpenSSL accepts them. Company CAs issue such certificates, so base/tls/chain.ts doesn't
+# use this method.
 #
-# Seen: rsa true, rsa-pss false, p384-sha384 true, p384-sha256 false
+# Seen: rsa true, rsa-pss false, p384-sha384 true, p384-sha256 true
 set -euo pipefail
+deno=$("$(dirname "$0")/../../.ci/deno" eval 'console.log(Deno.execPath())')
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
 cd "$tmp"
-npm install --silent --prefix . deno@2.9.3
 
 create() {
   openssl req -x509 -nodes -subj "/CN=$1" -keyout "$1.key" -out "$1" "${@:2}" 2>/dev/null
@@ -26,6 +26,6 @@ console.log(Deno.args.map((name) => {
   return `${name} ${certificate.verify(certificate.publicKey)}`;
 }).join(", "));
 JS
-seen=$(node_modules/.bin/deno run --allow-read=. main.js rsa rsa-pss p384-sha384 p384-sha256)
+seen=$("$deno" run --allow-read=. main.js rsa rsa-pss p384-sha384 p384-sha256)
 echo "$seen"
-[[ $seen == "rsa true, rsa-pss false, p384-sha384 true, p384-sha256 false" ]]
+[[ $seen == "rsa true, rsa-pss false, p384-sha384 true, p384-sha256 true" ]]

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Deno 2.9.3 (V8 14.9): when a field that has only held small integers gets another number, V8
+# Deno 2.9.11 (V8 15.8): when a field that has only held small integers gets another number, V8
 # replaces the hidden class of all such objects. A function that TurboFan has compiled goes on
 # creating its literals with the replaced class, and is never deoptimized. So each of these objects
 # must be converted at its first use. Maglev's code switches to the new class, and a field that has
@@ -7,10 +7,10 @@
 #
 # Output seen, as objects of 1000 with a replaced class: maglev 0, turbofan 1000, after null 0
 set -eu
+deno=$("$(dirname "$0")/../../.ci/deno" eval 'console.log(Deno.execPath())')
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
-npm install --silent --prefix . deno@2.9.3
 cat >count.mjs <<'JS'
 const native = (name, ...args) => new Function(...args, `return %${name}(${args})`);
 const [optimize, first] = Deno.args;
@@ -29,7 +29,7 @@ for (let position = 0; position < 1000; position++) {
 }
 console.log(`${replaced}`);
 JS
-count() { node_modules/.bin/deno run --v8-flags=--allow-natives-syntax count.mjs "$@"; }
+count() { "$deno" run --v8-flags=--allow-natives-syntax count.mjs "$@"; }
 seen="maglev $(count OptimizeMaglevOnNextCall 0), turbofan $(count OptimizeFunctionOnNextCall 0)"
 seen="$seen, after null $(count OptimizeFunctionOnNextCall null)"
 echo "$seen"
