@@ -121,7 +121,7 @@ export async function* listen(
     changes.watch(KIND.listener + name, checkListener);
     checkListener();
     const nowMs = timeMsOf(changes);
-    yield { messages: [], origins: [], nowMs, rateLimit: null };
+    yield { messages: [], origins: [], cancelled: [], nowMs, rateLimit: null };
     while (await changes.next()) {
       const { hasMore, ...unsent } = await changes.read(readUnsent);
       if (hasMore) changes.wake();
@@ -130,7 +130,7 @@ export async function* listen(
       if (!hasNews || changes.hasEnded) continue;
       sentThrough = messages.at(-1)?.delivery ?? sentThrough;
       sentVersion = exhausted?.version;
-      yield unsent;
+      yield { ...unsent, cancelled: [] };
     }
   } finally {
     if (mayBeListening) {

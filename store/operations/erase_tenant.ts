@@ -8,7 +8,8 @@
  * of a queue. Afterwards, the tenant is empty.
  *
  * The first step also closes the tenant's name, so that the tenant takes no new keys or jobs
- * (`store/deletes/closed_tenants.ts`). `reopenTenant` opens the name again.
+ * (`store/deletes/closed_tenants.ts`). `closeTenant` does only that, and `reopenTenant` opens the
+ * name again.
  *
  * A compaction never removes the deletes of the newest revision. So an erase ends with a revision
  * that changes no data, or an idle shard would keep the names of the last deleted keys.
@@ -22,6 +23,7 @@ import type { Steps } from "../../base/resources/scheduler.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import type {
+  CloseTenantRequest,
   EraseTenantRequest,
   ReopenTenantRequest,
 } from "../../proto/generated/kvstore.ts";
@@ -67,10 +69,24 @@ export const ERASE_TENANT: CommandDefinition<
   },
 };
 
+export const CLOSE_TENANT: CommandDefinition<CloseTenantRequest, "done"> = {
+  result: "done",
+  check: checkTenant,
+  footprint: ERASE_TENANT.footprint,
+
+  apply({ tenant }, { store: { closedTenants, mvcc } }) {
+    const prefix = `${tenant}/`;
+    const isFinished = mvcc.count(prefixRange(prefix), 0) === 0;
+    closedTenants.close(prefix, { isFinished, hasDeleted: false });
+    return { type: "done" };
+  },
+};
+
 export const REOPEN_TENANT: CommandDefinition<ReopenTenantRequest, "done"> = {
   result: "done",
   check: checkTenant,
-  // Whoever may close a name may open it, and a full disk allows both.
+  // A full disk allows a reopen. Before the log, the node also demands the permission for all keys
+  // (`service/grpc/key_value.ts`).
   footprint: ERASE_TENANT.footprint,
 
   apply({ tenant }, { store: { closedTenants, mvcc } }) {
@@ -79,7 +95,7 @@ export const REOPEN_TENANT: CommandDefinition<ReopenTenantRequest, "done"> = {
   },
 };
 
-function checkTenant(request: EraseTenantRequest | ReopenTenantRequest): void {
+function checkTenant(request: EraseTenantRequest): void {
   // The node has moved the call's write id to the command, so the request must have none left.
   refuseWriteId(request);
   const prefix = `${request.tenant}/`;

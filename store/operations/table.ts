@@ -32,7 +32,7 @@ import { DELETE } from "./delete.ts";
 import { DELETE_IN_BATCHES } from "./delete_in_batches.ts";
 import { DELETE_MATCHES } from "./delete_matches.ts";
 import { END_SESSIONS } from "./end_sessions.ts";
-import { ERASE_TENANT, REOPEN_TENANT } from "./erase_tenant.ts";
+import { CLOSE_TENANT, ERASE_TENANT, REOPEN_TENANT } from "./erase_tenant.ts";
 import { EXPIRE } from "./expire.ts";
 import { GET } from "./get.ts";
 import { GRANT } from "./grant.ts";
@@ -101,6 +101,7 @@ export const COMMANDS = {
   planSchedules: queue.PLAN_SCHEDULES,
   put: asCommand("put"),
   refuse: REFUSE,
+  closeTenant: CLOSE_TENANT,
   reopenTenant: REOPEN_TENANT,
   restore: RESTORE,
   revert: defineRevert(asCommand("transact")),

@@ -223,6 +223,7 @@ export class Messages {
       keptUntilMs: 0,
       isRerun: false,
       hasSucceeded: false,
+      hasCancel: false,
       hasSharedHolder: false,
       hasStarted: false,
       isResultOnly: false,

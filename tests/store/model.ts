@@ -264,6 +264,8 @@ export class Model {
         return this.#compact(request);
       case "eraseTenant":
         return this.#erase(`${request.tenant}/`);
+      case "closeTenant":
+        return this.#close(`${request.tenant}/`);
       case "reopenTenant":
         this.#run([del(markKey(`${request.tenant}/`))]);
         return { type: "done" };
@@ -316,9 +318,21 @@ export class Model {
       key.startsWith(prefix)
     );
     this.#deleteAll(gone.sort((a, b) => a.key < b.key ? -1 : 1));
-    if (!this.#isClosed(prefix)) this.#run([put(markKey(prefix), "")]);
+    const isMarked = this.now.get(markKey(prefix))?.value.length === 0;
+    if (!isMarked || gone.length > 0) this.#run([put(markKey(prefix), "")]);
     const { wallTimeMs: timeMs } = this;
     return { type: "eraseTenant", deleted: gone.length, more: false, timeMs };
+  }
+
+  /** The mark of a tenant that still has keys says that its erase is unfinished. */
+  #close(prefix: string): Result {
+    const value = this.now.keys().some((key) => key.startsWith(prefix))
+      ? "\x01"
+      : "";
+    if (this.now.get(markKey(prefix))?.value.length !== value.length) {
+      this.#run([put(markKey(prefix), value)]);
+    }
+    return { type: "done" };
   }
 
   /** True from the erase of a key's tenant until its name is reopened. */

@@ -262,7 +262,11 @@ const request: fc.Arbitrary<Request> = fc.oneof(
     raise: fc.boolean(),
   }),
   fc.record({
-    type: fc.constantFrom("eraseTenant" as const, "reopenTenant" as const),
+    type: fc.constantFrom(
+      "eraseTenant" as const,
+      "closeTenant" as const,
+      "reopenTenant" as const,
+    ),
     tenant: fc.constantFrom("b", "denokv"),
   }),
 );

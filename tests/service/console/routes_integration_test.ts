@@ -37,6 +37,7 @@ const OWN_FIELDS: Record<string, object> = {
   CreateIndexes: { indexes: [INDEX] },
   DeleteMatches: { range: { index: INDEX }, all: true },
   EraseTenant: { tenant: bytes("a") },
+  CloseTenant: { tenant: bytes("a") },
   ReopenTenant: { tenant: bytes("a") },
   DropIndex: { index: INDEX },
   NoteCheck: { index: INDEX },

@@ -308,6 +308,7 @@ const COMMANDS: Kinds<Request> = {
   dropIndex: record({ type: constant("dropIndex"), index }),
   enqueue: message,
   eraseTenant: constant({ type: "eraseTenant", tenant: "denokv" }),
+  closeTenant: constant({ type: "closeTenant", tenant: "denokv" }),
   reopenTenant: constant({ type: "reopenTenant", tenant: "denokv" }),
   atomicWrite: record({
     type: constant("atomicWrite"),
