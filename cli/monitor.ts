@@ -22,6 +22,7 @@ import {
 } from "../client/admin/cluster_summary.ts";
 import { DEFAULT_ENDPOINTS } from "../client/transport/addresses.ts";
 import { HAS_READ_VARIABLES } from "../client/transport/connect_target.ts";
+import { LateLoginError } from "../client/transport/retry.ts";
 import { connectionFailure } from "../client/transport/unreachable.ts";
 import { isLimited } from "../proto/formats/node_status.ts";
 import { ConnectError, isStalled } from "./connection.ts";
@@ -243,8 +244,10 @@ async function nodeRow(
     if (code === "NO_LEADER") {
       return { address, error: oneLine(message), hasResponded: true };
     }
-    // The node responds, but refuses this user. That is an error of the whole command.
-    if (hasClass(error, "denied")) throw error;
+    // The node responds, but the user isn't logged in. That is an error of the whole command.
+    if (hasClass(error, "denied") || error instanceof LateLoginError) {
+      throw error;
+    }
     const failure = connectionFailure(error);
     return {
       address,

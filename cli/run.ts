@@ -181,7 +181,7 @@ function describe(error: unknown): string {
 
 /**
  * True for errors of the operating system. Deno has classes for some of them, such as a missing
- * file, but not for others, such as a full or read-only disk. Those of `node:fs` name their call.
+ * file, but not for others, such as a full or read-only disk. Node's errors have a `syscall`.
  */
 function isSystemError(error: unknown): error is Error {
   return error instanceof Error &&

@@ -219,9 +219,7 @@ const FILE_WRITERS_REGEXP =
 /** The number of lines with which other modules write files without `base/files/files.ts`. */
 const DIRECT_WRITES: Readonly<Record<string, number>> = {
   // Temporary copies, which end with their command.
-  "cli/backup.ts": 1,
   "cli/import/source.ts": 1,
-  "cluster/backup/denokv_file.ts": 1,
   "cluster/backup/stopped_node.ts": 1,
   // The synced appends to an archive, and its empty lock file.
   "cluster/backup/changes_file.ts": 2,

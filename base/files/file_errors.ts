@@ -1,6 +1,6 @@
 /**
- * Adds the path to the errors of files that lack it. In Deno 2.9.11, those are the errors of an open
- * file and of temporary files, and the refusal to open a file in a directory that may not be entered.
+ * Adds the path to the errors of files. Deno 2.9.11 names no path in the errors of an open file
+ * and of temporary files, nor if it can't open a file because it may not enter the directory.
  *
  * @module
  */
@@ -10,7 +10,7 @@ const NAMELESS_REGEXP = /\(os error \d+\)(: tmp(dir|file))?$/;
 
 /**
  * Runs work on one file or directory, which may return a promise. An error of the operating system
- * that names no path gets this one, and keeps its class.
+ * that names no path gets `path`, and keeps its class.
  */
 export function onFile<T>(path: string, work: () => T): T {
   const fail = (error: unknown): never => {

@@ -25,6 +25,7 @@ import {
   upgradeOf,
 } from "../../client/admin/cluster_summary.ts";
 import { replicaHintsOf } from "../../client/admin/replica_advice.ts";
+import { LateLoginError } from "../../client/transport/retry.ts";
 import { isLimited } from "../../proto/formats/node_status.ts";
 import { command } from "../command.ts";
 import {
@@ -89,7 +90,7 @@ const STATUS_FLAGS = {
 export const status = command({
   about: "print the state of every node",
   details: [
-    "The first line says how many nodes the cluster can lose, and with zones, whether it can lose a zone. If it doesn't accept writes, the exit code is 5.",
+    "The first line says how many nodes the cluster can lose, and with zones, whether it can lose a zone. If it doesn't accept writes, or its data differs, the exit code is 5.",
     "LAG is the number of log entries that a node is behind. --json prints more, such as a hash of each node's data.",
     "SIZE is what all databases take on a node, and FREE is the space left on its disk.",
     "History is how far back a database can be read and reverted, and how much of its size is old versions. Further lines name the space of finished jobs and, for administrators, the oldest hold on the history.",
@@ -112,16 +113,27 @@ export const status = command({
     const eachMs = Math.min(timeout, STATUS_TIMEOUT_MS);
     await using monitor = new Monitor(cli, eachMs);
     using stop = new StopSignals();
-    let rows = await monitor.poll();
+    const hasTime = () => performance.now() < endMs && stop.received === null;
     let noted = "";
-    while (
-      waits && !isWaitOver(rows) && performance.now() < endMs &&
-      stop.received === null
-    ) {
-      const text = summaryOf(rows)?.text ?? "no node responds";
+    const pause = (text: string) => {
       if (text !== noted) note(`waiting: ${noted = text}`);
-      await stop.sleep(WAIT_INTERVAL_MS);
-      rows = await monitor.poll();
+      return stop.sleep(WAIT_INTERVAL_MS);
+    };
+    const poll = async () => {
+      while (true) {
+        try {
+          return await monitor.poll();
+        } catch (error) {
+          const isPatient = (waits || watch) && hasTime();
+          if (!(error instanceof LateLoginError && isPatient)) throw error;
+          await pause("the login takes long");
+        }
+      }
+    };
+    let rows = await poll();
+    while (waits && !isWaitOver(rows) && hasTime()) {
+      await pause(summaryOf(rows)?.text ?? "no node responds");
+      rows = await poll();
     }
     while (true) {
       await (cli.isJson
@@ -130,7 +142,7 @@ export const status = command({
       await cli.out.flush();
       if (watch) await stop.sleep(interval);
       if (!watch || stop.received !== null) return exitCodeFor(cli, rows);
-      rows = await monitor.poll();
+      rows = await poll();
     }
   },
 });
@@ -140,7 +152,7 @@ function exitCodeFor(cli: Invocation, rows: readonly NodeRow[]): number {
   if (summary !== null) {
     const isDone = cli.given.has("wait")
       ? isSettled(rows)
-      : summary.acceptsWrites;
+      : summary.acceptsWrites && !summary.dataDiffers;
     return isDone ? EXIT.done : EXIT.unavailable;
   }
   if (rows.some((row) => row.hasResponded)) return EXIT.unavailable;
@@ -335,9 +347,11 @@ function warningLinesOf(rows: readonly NodeRow[]): string[] {
 function summaryLine(rows: readonly NodeRow[]): string[] {
   const summary = summaryOf(rows);
   if (summary === null) return [];
-  const { acceptsWrites, text } = summary;
+  const { acceptsWrites, dataDiffers, text } = summary;
   if (isFine(summary)) return [green(text)];
-  return SUMMARY_WARNING.lines(rows).map(acceptsWrites ? yellow : red);
+  return SUMMARY_WARNING.lines(rows).map(
+    acceptsWrites && !dataDiffers ? yellow : red,
+  );
 }
 
 function paint(line: string, { status, hasResponded }: NodeRow): string {

@@ -14,6 +14,7 @@
  */
 
 import {
+  FAULT_WORDS,
   isLimited,
   type MemberStatus,
   type NodeStatus,
@@ -84,6 +85,8 @@ export interface ClusterSummary {
   readonly isForDevelopment?: true;
   /** True if `text` is the warning of one node, and begins with the id of that node. */
   readonly isWarning?: true;
+  /** True if that warning says that the replicas of a database have different data. */
+  readonly dataDiffers?: true;
   readonly text: string;
 }
 
@@ -92,40 +95,52 @@ const LAG_MAX = 1000;
 
 /**
  * Summarizes the cluster from the status of its nodes. Returns null if no node has sent a status.
- * Without a login, the summary is a node's warning, or says only whether writes are accepted.
- * Otherwise, the first verdict that applies wins. With these verdicts, `acceptsWrites` is false:
- *
- * 1. A node's warning, unless a shard lacks its majority. The next verdicts then name the cause.
- * 2. `no majority`: too few voters of `default` are running.
- * 3. `cannot accept writes`: the view's node refuses writes, or no majority of the voters has room,
- *    or no node is both ready and has room.
- * 4. `no majority for SHARD`.
- *
- * With the verdicts of `survivalOf`, `acceptsWrites` is true, and a text about zones may follow:
- *
- * 5. `cannot lose another node`, because a node has a damaged file.
- * 6. `a single node, for development`.
- * 7. `cannot lose another node`, because the complete voters are at most a bare majority, or else a
- *    node has no room for a copy, or else a shard has no replica to spare.
- * 8. `survives the loss of N nodes`.
+ * The summary is the warning of a node, if there is one, and otherwise the verdict of `verdictOf`.
+ * But a verdict that writes are refused wins over a warning, unless the data differs.
  */
 export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const view = viewOf(statuses);
   if (view === undefined) return null;
-  // A warning is about a fault of a database: replicas with different data, a damaged replica, no
-  // majority, or an unfinished restore. Each counts as not accepting writes, even if writes
-  // succeed.
-  const warned = statuses.find(({ warning }) => warning !== "");
-  const warning = warned &&
-    {
-      acceptsWrites: false,
-      isWarning: true as const,
-      text: `${warned.nodeId}: ${warned.warning}`,
-    };
+  const verdict = verdictOf(rows, view);
+  const warningOf = (...faults: string[]) =>
+    statuses.find(({ warning }) =>
+      faults.some((words) => warning.includes(words))
+    );
+  const differing = warningOf(FAULT_WORDS.outvoted, FAULT_WORDS.undecided);
+  const refusing = warningOf(FAULT_WORDS.noMajority, FAULT_WORDS.restoring);
+  const warned = differing ?? refusing ??
+    statuses.find(({ warning }) => warning !== "");
+  if (!warned || (!verdict.acceptsWrites && !differing)) return verdict;
+  return {
+    acceptsWrites: verdict.acceptsWrites && !refusing,
+    isWarning: true,
+    ...differing && { dataDiffers: true },
+    text: `${warned.nodeId}: ${warned.warning}`,
+  };
+}
+
+/**
+ * Without a login, the verdict says only whether writes are accepted. Otherwise, the first verdict
+ * that applies wins. With these verdicts, `acceptsWrites` is false:
+ *
+ * 1. `no majority`: too few voters of `default` are running.
+ * 2. `cannot accept writes`: the view's node refuses writes, or no majority of the voters has room,
+ *    or no node is both ready and has room.
+ * 3. `no majority for SHARD`.
+ *
+ * With the verdicts of `survivalOf`, `acceptsWrites` is true, and a text about zones may follow:
+ *
+ * 4. `cannot lose another node`, because a node has a damaged file.
+ * 5. `a single node, for development`.
+ * 6. `cannot lose another node`, because the complete voters are at most a bare majority, or else a
+ *    node has no room for a copy, or else a shard has no replica to spare.
+ * 7. `survives the loss of N nodes`.
+ */
+function verdictOf(rows: readonly NodeRow[], view: NodeStatus): ClusterSummary {
+  const statuses = rows.flatMap(({ status }) => status ?? []);
   // Without a login, a node reports only its role and its health.
   if (isLimited(view)) {
-    if (warning !== undefined) return warning;
     const acceptsWrites = statuses.some(isWritable);
     const verb = acceptsWrites ? "accepts" : "does not accept";
     return { acceptsWrites, text: `${verb} writes; log in to see more` };
@@ -140,7 +155,6 @@ export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
   const [{ weakestShard, spareReplicas } = view] = informed.filter((status) =>
     status.weakestShard !== ""
   ).sort((a, b) => a.spareReplicas - b.spareReplicas);
-  if (warning !== undefined && spareReplicas >= 0) return warning;
   const members = membersOf(rows);
   const problems = problemText(members);
   const voters = members.filter(({ isVoter }) => isVoter);

@@ -52,7 +52,7 @@ import { Deadline } from "./deadline.ts";
 import { KnownLayout } from "./known_layout.ts";
 import { LogPositions } from "./log_positions.ts";
 import type { NodeAffinity } from "./node_affinity.ts";
-import { backoffMs, isTransient } from "./retry.ts";
+import { backoffMs, isTransient, LateLoginError } from "./retry.ts";
 import { connectionFailure, unreachableError } from "./unreachable.ts";
 import { keepRequestAlive, SHARED_WORK_MS_MAX } from "./worker_requests.ts";
 import { inBackground } from "./runtime.ts";
@@ -315,6 +315,9 @@ export class NodeChoice {
     const { timeoutMs } = connections, { signal } = limits;
     await this.findWithin({ timeoutMs, signal }).catch((error) => {
       if (signal?.aborted || hasCode(error, "AUTH_FAILED")) throw error;
+      // A node that isn't ready may be unable to check a password, and its status says why.
+      if (!connections.mustLogIn || status.notReady !== "") return;
+      throw new LateLoginError(endpoint.address, error);
     });
     return connections.mustLogIn ? status : await endpoint.status(limits);
   }

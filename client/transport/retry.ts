@@ -64,6 +64,15 @@ export class PendingLoginError extends DkvError {
   }
 }
 
+/** A node is ready, but shows only a part of its status, because the login hasn't ended in time. */
+export class LateLoginError extends DkvError {
+  constructor(address: string, cause: Error) {
+    const text =
+      `${address} responds, but the login hasn't ended in time: ${cause.message}`;
+    super("DEADLINE_EXCEEDED", text, { cause });
+  }
+}
+
 /** What is known about a call when one of its attempts has failed. */
 export interface FailedCall {
   /** True if the call changes something. Default: false. */

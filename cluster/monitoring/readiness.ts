@@ -7,6 +7,7 @@
 
 import type { Readiness } from "../../base/monitoring/readiness.ts";
 import { listed } from "../../base/encoding/text.ts";
+import { FAULT_WORDS } from "../../proto/formats/node_status.ts";
 import { isJoint } from "../../replicate/members.ts";
 import type {
   Configuration,
@@ -18,10 +19,10 @@ import { type MemberFacts, voterChange } from "../group/voters.ts";
 import { MAJORITY_WARNING } from "../../base/errors.ts";
 
 const OTHER_DATA =
-  "the node has other data than the majority, and serves no reads. Stop it, move its data directory " +
+  `the node ${FAULT_WORDS.outvoted}, and serves no reads. Stop it, move its data directory ` +
   `aside, which may have writes that the others lack, and start it again: it copies their data. ${MAJORITY_WARNING}`;
 const UNDECIDED =
-  "the nodes have different data, and no majority has the same. Keep all data directories, and start " +
+  `${FAULT_WORDS.undecided}, and no majority has the same. Keep all data directories, and start ` +
   "the nodes that are down. If all are running, see docs/operations/damage.md";
 
 /** How the data of a replica compares with the data of the other replicas of its group. */
@@ -97,7 +98,7 @@ function restoreWarning([first, ...others]: readonly string[]): string {
   const names = others.length === 0
     ? `${first} is`
     : `${first} and ${others.length} more are`;
-  return `${names} unavailable until dkv restore has finished. If it was interrupted, repeat or cancel it`;
+  return `${names} ${FAULT_WORDS.restoring}. If it was interrupted, repeat or cancel it`;
 }
 
 // ---------------------------------------------------------------- a node that can't read
@@ -218,13 +219,13 @@ export function databaseWarning(
   const [first] = outvoted;
   if (first !== undefined) {
     const names = namesOf(outvoted);
-    return `the replica of ${names} has other data than the majority, and serves no reads. ` +
+    return `the replica of ${names} ${FAULT_WORDS.outvoted}, and serves no reads. ` +
       `Stop the node. If the database still accepts writes, make a copy of the data directory, and move ${first}.db out of it. ` +
       "Then start the node again";
   }
   if (undecided.length > 0) return `${namesOf(undecided)}: ${UNDECIDED}`;
   return [
-    withoutMajority !== null && `no majority for ${withoutMajority}`,
+    withoutMajority !== null && `${FAULT_WORDS.noMajority} ${withoutMajority}`,
     damaged.length > 0 && `the replica of ${namesOf(damaged)} is damaged`,
   ].filter(Boolean).join("; ");
 }

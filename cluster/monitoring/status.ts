@@ -13,7 +13,7 @@ import type {
   StatusResponse,
   ZoneLoss,
 } from "../../proto/generated/kvstore.ts";
-import { isVoter, membersOf } from "../../replicate/members.ts";
+import { isJoint, isVoter, membersOf } from "../../replicate/members.ts";
 import type { Configuration } from "../../replicate/message.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { Shortfall, WeakestGroup } from "../placement/redundancy.ts";
@@ -69,6 +69,8 @@ export function statusOf(node: StatusFacts, config: Config) {
   const configuration = main.latestConfiguration;
   const members = membersOf(configuration);
   const memberCount = members.length;
+  // Until all have left a joint configuration, the old and the new voters each need a majority.
+  const isChanging = [configuration, main.appliedConfiguration].some(isJoint);
   return {
     cluster,
     clusterId: main.clusterId,
@@ -85,7 +87,8 @@ export function statusOf(node: StatusFacts, config: Config) {
     clusterVersion: main.clusterVersion,
     clusterVersionMax: CLUSTER_VERSION_MAX,
     members: memberStatus(main, node).map((member) => {
-      const shortfall = node.shortfallOf(member.memberId);
+      const shortfall = node.shortfallOf(member.memberId) ??
+        (isChanging ? "in a change of voters" : null);
       const zone = node.zones.get(member.memberId);
       return { ...member, zone, ...shortfall !== null && { shortfall } };
     }),

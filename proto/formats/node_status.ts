@@ -30,3 +30,16 @@ export function nodeStatusOf(
 export function isLimited({ members }: NodeStatus): boolean {
   return members.length === 0;
 }
+
+/**
+ * The words by which a node's `warning` names each fault that is worse than a damaged replica.
+ * Nodes of all releases use them, and also report them without a login.
+ *
+ * @internal
+ */
+export const FAULT_WORDS = {
+  outvoted: "has other data than the majority",
+  undecided: "the nodes have different data",
+  noMajority: "no majority for",
+  restoring: "unavailable until dkv restore has finished",
+} as const;

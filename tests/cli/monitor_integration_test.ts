@@ -1,8 +1,9 @@
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertStringIncludes } from "@std/assert";
 import { withoutUnusedDefaults } from "../../cli/monitor.ts";
 import { UNREACHABLE } from "../../client/admin/cluster_summary.ts";
 import { SUMMARY_WARNING } from "../../client/admin/warnings.ts";
-import { connect } from "../../client/client.ts";
+import { Client, connect } from "../../client/client.ts";
+import { LateLoginError } from "../../client/transport/retry.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { CommandLine } from "./command_line.ts";
@@ -46,5 +47,30 @@ clusterTest(
     assertEquals(SUMMARY_WARNING.lines([{ address, status }]), [
       "cannot lose another node: only 1 node can vote",
     ]);
+  },
+);
+
+clusterTest(
+  "status: --wait outlasts a login that is late",
+  ONE_NODE,
+  async (cluster) => {
+    const { status } = Client.prototype;
+    let failures = 2;
+    Client.prototype.status = function (address, options) {
+      if (address === undefined || failures-- <= 0) {
+        return status.call(this, address, options);
+      }
+      return Promise.reject(new LateLoginError(address, new Error("timeout")));
+    };
+    try {
+      const dkv = new CommandLine(cluster);
+      await dkv.exits("status", 4, /the login hasn't ended in time/);
+      failures = 2;
+      const { code, err } = await dkv.run("status --wait");
+      assertEquals(code, 0, err);
+      assertStringIncludes(err, "waiting: the login takes long");
+    } finally {
+      Client.prototype.status = status;
+    }
   },
 );

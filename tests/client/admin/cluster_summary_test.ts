@@ -6,6 +6,10 @@ import {
   summaryOf,
 } from "../../../client/admin/cluster_summary.ts";
 import { NO_BYTES, Reader } from "../../../base/encoding/protobuf.ts";
+import {
+  type DatabaseFaults,
+  databaseWarning,
+} from "../../../cluster/monitoring/readiness.ts";
 import { readStatusResponse } from "../../../proto/generated/kvstore_client.ts";
 import {
   type MemberStatus,
@@ -38,6 +42,24 @@ const UP: Node = { notReady: "" };
 const LEARNER: Node = { notReady: "", suffrage: "learner" };
 const NO_MAJORITY: Node = { notReady: "no majority" };
 const LAST_INDEX = 10_000;
+
+/** A ready node with the warning that a real node gives for these faults. */
+function warned(faults: Partial<DatabaseFaults>): Node {
+  const none = {
+    outvoted: [],
+    undecided: [],
+    damaged: [],
+    withoutMajority: null,
+  };
+  return { ...UP, warning: databaseWarning({ ...none, ...faults }, String) };
+}
+
+const DAMAGED = warned({ damaged: ["g1"] });
+const SHARD_DOWN = warned({ withoutMajority: "a" });
+const RESTORING: Node = {
+  ...UP,
+  warning: "a is unavailable until dkv restore has finished",
+};
 
 /** The status of a cluster whose first node leads, unless it isn't ready. */
 function rowsOf(nodes: readonly Node[]): NodeRow[] {
@@ -200,10 +222,13 @@ const CASES: readonly [readonly Node[], boolean, string][] = [
     true,
     "cannot lose another node: node3 is full (no space)",
   ],
+  [[UP, DAMAGED, UP], true, `node2: ${DAMAGED.warning}`],
+  [[UP, DAMAGED, RESTORING], false, `node3: ${RESTORING.warning}`],
+  [[UP, DAMAGED, SHARD_DOWN], false, `node3: ${SHARD_DOWN.warning}`],
   [
-    [UP, { notReady: "", warning: "different data" }, {}],
+    [{ ...DAMAGED, writeRefusal: "no space" }, UP, UP],
     false,
-    "node2: different data",
+    "cannot accept writes: node1 is full (no space)",
   ],
 ];
 
@@ -227,4 +252,17 @@ Deno.test("cluster summary: a stalled node doesn't count, even before the leader
     [rows, stalled].map((all) => summaryOf(all)!.mayStopNode ?? false),
     [true, false],
   );
+});
+
+Deno.test("cluster summary: different data is named first, and refuses no writes by itself", () => {
+  for (
+    const node of [warned({ outvoted: ["g1"] }), warned({ undecided: ["g1"] })]
+  ) {
+    assertEquals(summaryOf(rowsOf([UP, DAMAGED, node])), {
+      acceptsWrites: true,
+      isWarning: true,
+      dataDiffers: true,
+      text: `node3: ${node.warning}`,
+    });
+  }
 });

@@ -8,6 +8,7 @@ import {
   type ConnectOptions,
 } from "../../../client/client.ts";
 import { openKv } from "../../../client/denokv/kv.ts";
+import { Connections } from "../../../client/transport/connections.ts";
 import { Users } from "../../../client/users.ts";
 import {
   clusterTest,
@@ -202,5 +203,31 @@ clusterTest(
       const error = await stuck.get("key", limits).catch((error) => error);
       return hasCode(error, "AUTH_FAILED");
     });
+  },
+);
+
+clusterTest(
+  "login: a status whose login is late fails, instead of showing what everybody may see",
+  ONE_NODE,
+  async (cluster) => {
+    await using _root = await withUsers(cluster);
+    const address = cluster.address("node1");
+    const { logIn } = Connections.prototype;
+    const mayLogIn = Promise.withResolvers<void>();
+    Connections.prototype.logIn = async function (...args) {
+      await mayLogIn.promise;
+      return await logIn.apply(this, args);
+    };
+    try {
+      const login = { user: "app", password: "old", lazy: true };
+      await using kv = await connect(address, { ...login, timeoutMs: 500 });
+      const status = () => kv.status(address, { timeoutMs });
+      await assertRejects(status, DkvError, "the login hasn't ended in time");
+      mayLogIn.resolve();
+      assertEquals((await eventually("the login", status)).members.length, 1);
+    } finally {
+      mayLogIn.resolve();
+      Connections.prototype.logIn = logIn;
+    }
   },
 );
