@@ -9,7 +9,13 @@
  * @module
  */
 
-import { isAbortSignal, isBytes, isDate } from "../../base/realms.ts";
+import {
+  isAbortSignal,
+  isBytes,
+  isDate,
+  isPromise,
+} from "../../base/realms.ts";
+import { isPlainObject } from "../../proto/formats/extended_json.ts";
 import { describeNoTime, isTemporalTime } from "./time.ts";
 
 /**
@@ -79,8 +85,25 @@ const isTextOrBytes = (value: unknown) =>
 const isObject = (value: unknown) =>
   typeof value === "object" && value !== null;
 
-/** An empty array has no unknown fields, so it would pass as a range without bounds. */
-const isRecord = (value: unknown) => isObject(value) && !Array.isArray(value);
+/**
+ * True if a copy of an object's fields has all that the object says. A promise, a map, an array,
+ * the result of `is()` and an object with inherited getters have no unknown fields, so they would
+ * pass for empty options. An instance of a class that has only fields is fine.
+ */
+function isReadable(value: unknown): boolean {
+  if (typeof value !== "object" || value === null) return false;
+  for (let from: object = value; !isPlainObject(from);) {
+    from = Object.getPrototypeOf(from);
+    if (Reflect.ownKeys(from).some((name) => name !== "constructor")) {
+      return false;
+    }
+  }
+  for (const _ in value) return true;
+  // The client's own options, such as `STEP_OF`, have symbols that aren't registered.
+  return Reflect.ownKeys(value).every((name) =>
+    typeof name === "symbol" && Symbol.keyFor(name) === undefined
+  );
+}
 
 const isDuration = (value: unknown) => typeof value === "number" && value >= 0;
 
@@ -167,10 +190,19 @@ const KINDS = {
     Array.isArray,
     "To select by key, use deleteRange. To select by a field, use the delete of an index",
   ],
-  object: ["an object", isRecord],
+  /** For options, and each option that takes an object. */
+  plain: ["a plain object", isReadable],
+  /** For a client, an entry and the like, which may have any class. */
+  object: ["an object", (value) => isObject(value) && !Array.isArray(value)],
+  range: [
+    "a plain object with bounds, such as { gte, lt }",
+    (value) =>
+      isPlainObject(value) &&
+      Reflect.ownKeys(value).length === Object.keys(value).length,
+  ],
   setting: [
-    "an object or null",
-    (value) => typeof value === "object" && !Array.isArray(value),
+    "a plain object or null",
+    (value) => value === null || isReadable(value),
   ],
   /** For an option that its method checks by itself. */
   any: ["anything", () => true],
@@ -216,10 +248,30 @@ export function checkArgument(
   }
   // A password must not reach a log, even if it has ended up in the wrong argument.
   const isSecret = name === "password" ||
-    (typeof value === "string" && kind === "object");
-  const shown = isSecret ? `of the type ${typeof value}` : describe(value);
+    (typeof value === "string" && /^(object|plain|range)$/.test(kind));
+  const shown = isSecret
+    ? `of the type ${typeof value}`
+    : describeFor(kind, value);
   const text = `${name} must be ${expected}, not ${shown}`;
   throw new TypeError(advice === undefined ? text : `${text}. ${advice}`);
+}
+
+/** Like {@linkcode describe}, but says why an object isn't plain, if `kind` needs a plain one. */
+function describeFor(kind: ArgumentKind, value: unknown): string {
+  const shown = describe(value);
+  if (shown !== "an object" || !/^(plain|range|setting)$/.test(kind)) {
+    return shown;
+  }
+  if (isPlainObject(value)) {
+    return "an object with hidden fields, such as the result of is() or ifDefined(), which only `where` takes";
+  }
+  const { name } = Object(value).constructor ?? {};
+  const what = name && name !== "Object"
+    ? `an instance of ${name}`
+    : "an object that inherits fields";
+  return `${what}. ${
+    isPromise(value) ? "Await it" : "Copy its values into { … }"
+  }`;
 }
 
 /** @throws {TypeError} if a key or value is neither text nor a `Uint8Array`. */
@@ -242,8 +294,8 @@ export function checkValue(
 
 /** @throws {TypeError} if an option is unknown or isn't of its kind. */
 export function checkOptions(options: object, kinds: Kinds): void {
-  if (!isObject(options)) {
-    checkArgument("options", { kind: "object", value: options });
+  if (!isReadable(options)) {
+    checkArgument("options", { kind: "plain", value: options });
   }
   for (const name in options) {
     const kind = Object.hasOwn(kinds, name) ? kinds[name] : undefined;

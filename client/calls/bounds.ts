@@ -5,9 +5,12 @@
  * @module
  */
 
-import { isBuiltIn } from "../../base/realms.ts";
-import { checkOptions, type Kinds, type OptionKinds } from "./arguments.ts";
-import { copyPlainData } from "./plain_data.ts";
+import {
+  checkArgument,
+  checkOptions,
+  type Kinds,
+  type OptionKinds,
+} from "./arguments.ts";
 
 /**
  * A range has at most one lower bound (`gt`, `gte` or `start`) and one upper bound (`lt`, `lte` or
@@ -52,28 +55,9 @@ export function boundKinds(
 
 /** @throws {TypeError} for an unknown or wrong option, or two bounds for one side. @internal */
 export function checkBounds(range: RangeBounds<unknown>, kinds: Kinds): void {
+  checkArgument("range", { kind: "range", value: range });
   checkOptions(range, kinds);
-  // A promise or a map has no unknown options, so it would pass as a range without bounds.
-  if (!isBuiltIn(range, "Object")) {
-    const given = Object.prototype.toString.call(range);
-    throw new TypeError(`range must be an object with bounds, not ${given}`);
-  }
   intervalOf(range);
-}
-
-/**
- * Copies a range that the program may reuse. It reads each bound by its name: a copy of the own
- * properties would lack the getters of a class, and so be open on both sides.
- *
- * @internal
- */
-export function copyOfBounds<Value>(
-  range: RangeBounds<Value>,
-): RangeBounds<Value> {
-  const names = [...LOWER, ...UPPER].filter((name) => name in range);
-  return Object.fromEntries(
-    names.map((name) => [name, copyPlainData(range[name])]),
-  );
 }
 
 /** @throws {TypeError} if a side has two bounds. @internal */

@@ -137,8 +137,7 @@ const MIGRATE_OPTIONS = {
 export interface Job<Old> extends MigrateOptions, Conversion<Old> {}
 
 /** @throws {TypeError} @internal */
-export function checkJob<Old>(job: Job<Old>): void {
-  const { format: _, change, ...options } = job;
+export function checkMigration(change: unknown, options: MigrateOptions): void {
   if (change !== undefined) {
     checkArgument("change", { kind: "callback", value: change });
   }
@@ -150,7 +149,6 @@ export function migrate<Old>(
   requests: Requests,
   job: Job<Old>,
 ): Promise<MigrateResult> {
-  checkJob(job);
   const { prefix } = requests;
   return migrateRecords({
     requests,
@@ -164,7 +162,7 @@ export function migrate<Old>(
   }, job);
 }
 
-/** Runs a job that `checkJob` accepts. Errors after a write never have `noEffect`. @internal */
+/** Runs a job that `checkMigration` accepts. Errors after a write never have `noEffect`. @internal */
 export function migrateRecords<Old>(
   records: Records,
   job: Job<Old>,

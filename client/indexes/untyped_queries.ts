@@ -10,7 +10,6 @@ import {
   checkOptions,
   type OptionKinds,
 } from "../calls/arguments.ts";
-import { copyOfBounds } from "../calls/bounds.ts";
 import { copyPlainData } from "../calls/plain_data.ts";
 import {
   checkDefined,
@@ -190,6 +189,6 @@ function queryOf(
     ...query,
     ...equals && { equals: copyPlainData(equals) },
     ...anyOf && { anyOf: copyPlainData(anyOf) },
-    ...range && { range: copyOfBounds(range) },
+    ...range && { range: copyPlainData(range) },
   };
 }

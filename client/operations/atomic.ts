@@ -21,7 +21,6 @@ import {
   selectsNothing,
   type Value,
 } from "../calls/keys.ts";
-import { copyOfBounds } from "../calls/bounds.ts";
 import { copyPlainData } from "../calls/plain_data.ts";
 import {
   ENCODE,
@@ -242,8 +241,9 @@ function withOwnBytes<Step extends object>(step: Step): Step {
   let own = step;
   for (const name in step) {
     const field = step[name];
-    if (isBytes(field)) own = { ...own, [name]: copyPlainData(field) };
-    else if (name === "range") own = { ...own, range: copyOfBounds(field!) };
+    if (isBytes(field) || name === "range") {
+      own = { ...own, [name]: copyPlainData(field) };
+    }
   }
   return own;
 }
@@ -279,5 +279,6 @@ function compareOf(key: Key, expected: Expected): Compare {
   if ("modRevision" in expected) {
     return { key, modRevision: expected.modRevision };
   }
+  checkArgument("expected", { kind: "plain", value: expected });
   return { key, ...expected };
 }

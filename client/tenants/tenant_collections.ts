@@ -11,9 +11,10 @@ import {
   type CallOptions,
   checkOptions,
 } from "../calls/arguments.ts";
-import type {
-  MigrateOptions,
-  MigrateResult,
+import {
+  checkMigration,
+  type MigrateOptions,
+  type MigrateResult,
 } from "../collections/migration.ts";
 import type { MigrateFunction } from "../collections/migration_plan.ts";
 import { keyOf } from "../calls/keys.ts";
@@ -102,6 +103,7 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
     change?: MigrateFunction<Old, Input>,
     options: MigrateOptions = {},
   ): Promise<MigrateResult> {
+    checkMigration(change, options);
     return await migrateTenants(this.#names, this.#prefix, {
       ...options,
       format: this.#format,

@@ -9,7 +9,6 @@
 
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import {
-  checkJob,
   type Job,
   migrateRecords,
   type MigrateResult,
@@ -27,7 +26,6 @@ export function migrateTenants<Old>(
   prefix: string,
   job: Job<Old>,
 ): Promise<MigrateResult> {
-  checkJob(job);
   const { root } = names;
   // The prefix, with the placeholder for the tenant. The migration's cursors begin with it, so that
   // a cursor from a migration of other records is refused (`collections/migration_cursor.ts`).

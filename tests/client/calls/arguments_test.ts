@@ -250,6 +250,7 @@ Deno.test("arguments: every method is tested", () => {
     "databases",
     "tenants",
     "withFixedTimeout",
+    "standingAlone",
     "indexes",
     "seemsDown",
   ]);

@@ -219,22 +219,6 @@ clientSteps("bounds", {
     assertEquals(await kv.count(), KEYS.length + PRICES.length);
   },
 
-  async "bounds may be getters, or inherited"(kv) {
-    class Window {
-      get gt() {
-        return "log/1";
-      }
-      get lte() {
-        return "log/3";
-      }
-    }
-    for (const range of [new Window(), Object.create(RANGES[0]![0])]) {
-      await putAll(kv);
-      await kv.atomic().deleteRange({ range }).commit();
-      assertEquals(await missingKeys(kv), KEYS.slice(1, 4));
-    }
-  },
-
   async "a query keeps its values if the program reuses their objects"(kv) {
     const indexes = { at: {} };
     const visits = kv.collection("visit/", undefined, { indexes });
