@@ -5,11 +5,13 @@
  * @module
  */
 
+import { DkvError } from "../base/errors.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   USERS_CHANGE_USERS,
   USERS_LIST_USERS,
 } from "../proto/generated/kvstore_client.ts";
+import { type Access, lostRightOf, type Role } from "./admin/permissions.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -19,29 +21,28 @@ import {
 } from "./calls/arguments.ts";
 import type { Client } from "./client.ts";
 import { requestsOf } from "./key_reader.ts";
-import { checkTarget, KEYS, type Keys, toRange } from "./calls/keys.ts";
+import {
+  checkTarget,
+  KEYS,
+  type Keys,
+  toBytes,
+  toRange,
+} from "./calls/keys.ts";
 import { lacksSeparator } from "./calls/separator.ts";
 import type { Endpoints } from "./transport/endpoints.ts";
 
-/** What a role allows. */
-export type Access = "read" | "write" | "readWrite";
-
-/** What a role may do with some keys. */
-export interface Permission {
-  /** What the role may do with them. */
-  readonly access: Access;
-  /** The first key. */
-  readonly start: Uint8Array;
-  /** The first key after the range. It is missing if the range has no upper bound. */
-  readonly end?: Uint8Array;
-  /** The database with the keys. */
-  readonly database: string;
-}
+export type { Access, Permission, Role } from "./admin/permissions.ts";
 
 /** Names a database of the cluster. */
 export interface DatabaseOption {
   /** Its name. Default: `default`. */
   readonly database?: string;
+}
+
+/** The options of {@linkcode Users.grantPermission}. */
+export interface PermissionOptions extends DatabaseOption {
+  /** Allows the grant to take a right away, as `read` does after `readWrite`. Default: false. */
+  readonly replace?: boolean;
 }
 
 /** A user of the cluster. */
@@ -60,14 +61,6 @@ export interface User {
   readonly isReadOnly?: boolean;
 }
 
-/** A set of permissions, which any number of users can have. */
-export interface Role {
-  /** Its name. */
-  readonly name: string;
-  /** The keys that its users may read or write. */
-  readonly permissions: readonly Permission[];
-}
-
 const TOKEN_SECRET_BYTES = 32;
 
 /** All users and roles. */
@@ -83,7 +76,8 @@ export interface UserList {
 /**
  * The users and roles of a cluster. Every method throws a {@linkcode DkvError} PERMISSION_DENIED
  * unless the user has the role root, USER_NOT_FOUND or ROLE_NOT_FOUND for an unknown name, and
- * USER_EXISTS or ROLE_EXISTS for a name that is taken.
+ * USER_EXISTS or ROLE_EXISTS for a name that is taken. A new name that begins or ends with a space
+ * is MALFORMED.
  *
  * ```ts
  * import { connect } from "@dkv/client";
@@ -121,6 +115,7 @@ export class Users {
     options: DatabaseOption = {},
   ): Promise<void> {
     checkTexts({ user, password: password ?? "" });
+    checkNewName(user);
     const database = databaseOf(options);
     await this.#change({ type: "addUser", user, password, database });
   }
@@ -139,6 +134,7 @@ export class Users {
     },
   ): Promise<string> {
     checkTexts({ user, database });
+    checkNewName(user);
     checkArgument("isReadOnly", { kind: "boolean", value: isReadOnly });
     const { token } = await this.#change({
       type: "addTokenUser",
@@ -181,6 +177,7 @@ export class Users {
   /** Adds a role without permissions. */
   async addRole(role: string): Promise<void> {
     checkTexts({ role });
+    checkNewName(role);
     await this.#change({ type: "addRole", value: role });
   }
 
@@ -191,8 +188,11 @@ export class Users {
   }
 
   /**
-   * Allows a role to access keys. Replaces an earlier permission for exactly the same keys.
+   * Allows a role to access keys. A role has one permission for exactly the same keys, so this
+   * replaces an earlier one.
    *
+   * @throws {DkvError} MALFORMED if the earlier permission has a right that `access` lacks, unless
+   *   `replace` is set. The check precedes the grant, and isn't atomic with it.
    * @throws {TypeError} unless a text prefix is empty, or ends in `/` or `:`. The prefix `acme`
    *   would also allow the keys of `acme-bank`. For other keys, pass a range.
    */
@@ -200,11 +200,13 @@ export class Users {
     role: string,
     access: Access,
     keys: Keys,
-    options: DatabaseOption = {},
+    options: PermissionOptions = {},
   ): Promise<void> {
     checkTexts({ role });
     checkArgument("access", { kind: "access", value: access });
-    const permission = { access, ...scopeOf(keys, options) };
+    checkOptions(options, { database: "text", replace: "boolean" });
+    const { replace, ...place } = options;
+    const permission = { access, ...scopeOf(keys, place) };
     const prefix = "prefix" in keys ? keys.prefix : undefined;
     if (lacksSeparator(prefix)) {
       const [given, advised, other] = ["", "/", "-2/"].map((end) =>
@@ -214,7 +216,28 @@ export class Users {
         `The prefix of a permission must end in "/" or ":", so use ${advised}. With ${given}, the role would also get the keys of ${other}. If you mean that, grant a range`,
       );
     }
+    if (!replace && access !== "readWrite") {
+      await this.#checkNothingLost(role, permission);
+    }
     await this.#change({ type: "grantPermission", role, permission });
+  }
+
+  async #checkNothingLost(
+    name: string,
+    { access, range, database }: ReturnType<typeof scopeOf> & {
+      access: Access;
+    },
+  ): Promise<void> {
+    const [start, end] = [toBytes(range.start), toBytes(range.end)];
+    const granted = { access, start, end, database: database || "default" };
+    const role = (await this.list()).roles.find((role) => role.name === name);
+    const lost = role && lostRightOf(role, granted);
+    if (!lost) return;
+    throw new DkvError(
+      "MALFORMED",
+      `The role ${name} may ${lost} these keys, and a grant of ${access} would take that right away. To allow both, grant readWrite (read-write in a command). To take it away, pass replace: true (--replace)`,
+      { advice: "grant both rights, or pass `replace`" },
+    );
   }
 
   /**
@@ -281,6 +304,16 @@ function checkTexts(texts: Readonly<Record<string, string>>): void {
   for (const [name, value] of Object.entries(texts)) {
     checkArgument(name, { kind: "text", value });
   }
+}
+
+/** In every list, `ann ` would look like `ann`. */
+function checkNewName(name: string): void {
+  if (name === name.trim()) return;
+  throw new DkvError(
+    "MALFORMED",
+    `The name ${describe(name)} begins or ends with a space. Remove it`,
+    { advice: "remove the spaces around the name" },
+  );
 }
 
 function databaseOf(options: DatabaseOption): string {

@@ -45,6 +45,7 @@ function withUsers<F extends Flags>(flags: F, actions: Actions<Action<F>>) {
     if (!/^(grant|revoke)$/.test(cli.words[0] ?? "")) {
       cli.refuse(["key", "prefix", ...BOUNDS], "requires grant or revoke");
     }
+    if (cli.words[0] !== "grant") cli.refuse(["replace"], "requires grant");
     const { Users } = await import("../../client/users.ts");
     await using client = await connect(cli);
     await action(new Users(client), names, cli);
@@ -58,6 +59,7 @@ const ROLE_FLAGS = {
   key: text("KEY", "a single key"),
   ...KEYS_FLAGS,
   database: text("NAME", "grant, revoke: the database with the keys"),
+  replace: toggle("grant: take away the other rights for the same keys"),
   ...CLIENT_FLAGS,
 };
 
@@ -88,7 +90,8 @@ export const role = command({
           }. If you mean that, use --from and --to`,
         );
       }
-      const options = defined({ database: cli.flags.database });
+      const { database, replace } = cli.flags;
+      const options = defined({ database, replace });
       return users.grantPermission(name, access, keys, options);
     },
     "revoke NAME [--database DB] KEYS": (users, [name], cli) => {
@@ -99,6 +102,7 @@ export const role = command({
   about: "list and change roles, which allow access to keys",
   details: [
     "ACCESS is read, write or read-write. KEYS is one of --key, --prefix, and --from with --to. The prefix of a grant ends in / or :, and --prefix '' allows all keys of the database.",
+    "A role has one permission for the same keys. So a grant that would take a right away, such as write after read, is refused without --replace.",
     "Two roles are built in: root may do everything, and dkv:backup may read backups.",
   ],
   examples: [

@@ -62,3 +62,54 @@ clusterTest(
     await dkv.prints("role revoke bürö --prefix old --database shop");
   },
 );
+
+clusterTest(
+  "grants: no right is lost without --replace, and no name has spaces around it",
+  ONE_NODE,
+  async (cluster) => {
+    const dkv = new CommandLine(cluster);
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const users = new Users(kv);
+    await kv.databases.create("shop");
+    await users.addRole("clerk");
+    const accesses = async () =>
+      (await users.list()).roles.find(({ name }) => name === "clerk")!
+        .permissions.map(({ access }) => access).join();
+    const grant = (words: string) => `role grant clerk ${words}`;
+    for (
+      const keys of ["--prefix orders/", "--key a", "--from b", "--prefix="]
+    ) {
+      await dkv.prints(grant(`read ${keys}`));
+      await dkv.prints(grant(`read ${keys} --database default`));
+      await dkv.exits(
+        grant(`write ${keys}`),
+        4,
+        /may read these keys.*--replace/s,
+      );
+      assertEquals(await accesses(), "read");
+      await dkv.prints(grant(`read-write ${keys}`));
+      await dkv.exits(grant(`read ${keys}`), 4, /may write these keys/);
+      await dkv.prints(grant(`write ${keys} --replace`));
+      assertEquals(await accesses(), "write");
+      await dkv.prints(`role revoke clerk ${keys}`);
+    }
+    await users.grantPermission("clerk", "read", { prefix: "a/" });
+    await users.grantPermission("clerk", "write", { prefix: "a/b/" });
+    await users.grantPermission(
+      "clerk",
+      "write",
+      { prefix: "a/" },
+      { database: "shop" },
+    );
+    assertEquals(await accesses(), "read,write,write");
+
+    for (
+      const add of [
+        () => users.add("ann "),
+        () => users.addRole("\u00a0clerk"),
+        () => users.addTokenUser("web\n", { database: "default" }),
+      ]
+    ) await assertRejects(add, Error, "begins or ends with a space");
+    await users.add("ann lee");
+  },
+);
