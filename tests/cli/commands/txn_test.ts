@@ -49,6 +49,19 @@ Deno.test("txn: operations", () => {
     ],
     ["add n -1", { type: "modify", function: "add", key: "n", operand: -1n }],
     ["min n 5", { type: "modify", function: "min", key: "n", operand: 5n }],
+    ["expire t 2s", {
+      type: "modify",
+      function: "keep",
+      key: "t",
+      lease: 0n,
+      ttlMs: 2000,
+    }],
+    ["expire t never", {
+      type: "modify",
+      function: "keep",
+      key: "t",
+      lease: 0n,
+    }],
     [
       "append t more",
       { type: "modify", function: "append", key: "t", operand: "more" },
