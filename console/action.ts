@@ -5,7 +5,7 @@
  *
  * The dialog always reports its outcome. While the change runs, Cancel and Escape stop the change,
  * but don't close the dialog. The dialog then shows how far the change has got, and how to undo the
- * change. If the change succeeds with nothing to report, the dialog closes and leaves a notice.
+ * change. If the change succeeds with little to report, the dialog closes and leaves a notice.
  *
  * @module
  */
@@ -35,7 +35,7 @@ export interface Progress {
    * Tells the user how to undo these steps. `isExact` is false if the outcome of one more step is
    * unknown, so that it may have had an effect.
    */
-  wayBack(isExact: boolean): ComponentChildren;
+  wayBack(isExact: boolean): ComponentChildren | Promise<ComponentChildren>;
 }
 
 /** What an action gets while it runs. An action of one write needs neither member. */
@@ -52,6 +52,15 @@ export interface ActionContext {
   readonly signal: AbortSignal;
 }
 
+/** A short result. The dialog closes, and the page shows the result for some seconds. */
+export class Notice {
+  readonly content: ComponentChildren;
+
+  constructor(content: ComponentChildren) {
+    this.content = content;
+  }
+}
+
 export interface Action {
   readonly title: string;
   /** The text of the button. */
@@ -59,6 +68,8 @@ export interface Action {
   /** The role or permission without which the button is hidden. Default: the role root. */
   readonly needs?: Need;
   readonly about?: ComponentChildren;
+  /** What the answers so far would change. The dialog shows it below the questions. */
+  effect?(answers: Answers): ComponentChildren;
   readonly isDestructive?: true;
   /** The user must type this to confirm. */
   readonly confirmation?: string;
@@ -71,13 +82,13 @@ export interface Action {
    */
   command(answers: Answers): string;
   /**
-   * Makes the change. If it resolves with something to show, the dialog stays open and shows that;
-   * otherwise it closes.
+   * Makes the change. If it resolves with something to show, the dialog stays open and shows that.
+   * With a {@linkcode Notice} or with nothing, it closes.
    */
   run(
     answers: Answers,
     context: ActionContext,
-  ): Promise<ComponentChildren | void>;
+  ): Promise<ComponentChildren | Notice | void>;
 }
 
 /**
@@ -147,18 +158,17 @@ export function commandLine(command: string): VNode {
  */
 export function Dialog({ view }: { view: string }): ComponentChildren {
   const [action, setAction] = useState<Action | null>(null);
-  const [finished, setFinished] = useState<Action | null>(null);
-  open = (action) => (setFinished(null), setAction(action));
+  const [notice, setNotice] = useState<Notice | null>(null);
+  open = (action) => (setNotice(null), setAction(action));
   useEffect(() => {
-    const timer = setTimeout(() => setFinished(null), NOTICE_MS);
+    const timer = setTimeout(() => setNotice(null), NOTICE_MS);
     return () => clearTimeout(timer);
-  }, [finished]);
+  }, [notice]);
   if (action === null) {
-    return finished &&
-      div({ class: "notice", role: "status" }, doneView(finished));
+    return notice && div({ class: "notice", role: "status" }, notice.content);
   }
-  const onClosed = (isDone: boolean) => {
-    setFinished(isDone ? action : null);
+  const onClosed = (notice: Notice | null) => {
+    setNotice(notice);
     setAction(null);
   };
   return h(OpenDialog, { action, view, onClosed });
@@ -167,8 +177,8 @@ export function Dialog({ view }: { view: string }): ComponentChildren {
 interface OpenDialogProps {
   readonly action: Action;
   readonly view: string;
-  /** `isDone` is true after a success that the dialog hasn't shown. */
-  onClosed(isDone: boolean): void;
+  /** Gets the result of a success that the dialog hasn't shown. */
+  onClosed(notice: Notice | null): void;
 }
 
 function OpenDialog({ action, view, onClosed }: OpenDialogProps): VNode {
@@ -177,7 +187,8 @@ function OpenDialog({ action, view, onClosed }: OpenDialogProps): VNode {
   const element = useRef<HTMLDialogElement>(null);
   /** Cancels the work; null unless the action is running. */
   const running = useRef<AbortController | null>(null);
-  const close = (returnValue = "") => element.current?.close(returnValue);
+  const notice = useRef<Notice | null>(null);
+  const close = () => element.current?.close();
   useLayoutEffect(() => {
     element.current!.showModal();
     return () => running.current?.abort();
@@ -192,8 +203,9 @@ function OpenDialog({ action, view, onClosed }: OpenDialogProps): VNode {
     const onProgress = (done: string) => setStatus(`${done}…`);
     const result = await outcomeOf(action, { answers, cancelled, onProgress })
       .finally(() => (running.current = null, reload()));
-    if (result) show(result);
-    else close("done");
+    if (!(result instanceof Notice)) return show(result);
+    notice.current = result;
+    close();
   };
   const onCancel = (event: Event) => {
     event.preventDefault();
@@ -204,7 +216,7 @@ function OpenDialog({ action, view, onClosed }: OpenDialogProps): VNode {
   // Browsers close a dialog at a second Escape, even if the page objects.
   const onClose = () =>
     running.current === null
-      ? onClosed(element.current!.returnValue === "done")
+      ? onClosed(notice.current)
       : (running.current.abort(), element.current!.showModal());
   // Otherwise, the dialog would stay in front of the page to which a link in its result leads.
   const onClick = ({ target }: MouseEvent) => {
@@ -231,14 +243,14 @@ interface Running {
 }
 
 /**
- * Runs an action, and resolves with what the dialog must show; with nothing after a plain success.
+ * Runs an action, and resolves with what the dialog must show, or with a notice.
  * Rejects with the action's error unless the user must learn how far the action has got. The form
  * then shows that error, and the user can correct the answers.
  */
 async function outcomeOf(
   action: Action,
   { answers, cancelled, onProgress }: Running,
-): Promise<ComponentChildren | void> {
+): Promise<ComponentChildren | Notice> {
   let progress = null as Progress | null;
   const abort = new AbortController();
   const { signal } = abort;
@@ -252,13 +264,15 @@ async function outcomeOf(
     onProgress(next.done);
   };
   try {
-    const result = await action.run(answers, { report, signal });
+    const result = await action.run(answers, { report, signal }) ||
+      new Notice(p(null, `Done: ${action.title}. `, action.wayBack));
     if (!cancelled.aborted) return result;
-    return [p(null, "It was too late to cancel."), result || doneView(action)];
+    const content = result instanceof Notice ? result.content : result;
+    return [p(null, "It was too late to cancel."), content];
   } catch (error) {
     if (progress !== null && isCausedBy(error, cancelled)) {
       const text = `Stopped: ${progress.done}. The rest was not done.`;
-      return [p(null, text), progress.wayBack(true)];
+      return [p(null, text), await progress.wayBack(true)];
     }
     const isPartial = progress !== null && error instanceof DkvError &&
       !error.noEffect;
@@ -269,7 +283,9 @@ async function outcomeOf(
     return [
       p(null, text),
       error instanceof DkvError && note(error.message),
-      progress === null ? p(null, action.wayBack) : progress.wayBack(false),
+      progress === null
+        ? p(null, action.wayBack)
+        : await progress.wayBack(false),
     ];
   }
 }
@@ -278,10 +294,6 @@ async function outcomeOf(
 function isCausedBy(error: unknown, signal: AbortSignal): boolean {
   return signal.aborted && (error === signal.reason ||
     (error instanceof Error && isCausedBy(error.cause, signal)));
-}
-
-function doneView({ title, wayBack }: Action): VNode {
-  return p(null, `Done: ${title}. `, wayBack);
 }
 
 interface QuestionsProps {
@@ -322,6 +334,7 @@ function Questions({ action, status, run, onCancel }: QuestionsProps): VNode {
     questions.map((question) =>
       questionField(question, answer(question.name), onText(question.name))
     ),
+    action.effect?.(answer),
     commandLine(action.command(shown)),
     alert,
     div(

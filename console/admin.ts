@@ -1,38 +1,44 @@
 /**
- * The web console's page for databases, members, users and roles, and for downloading a backup.
- * Each change is an `Action`, which the dialog of `action.ts` confirms and runs. An action's
- * `wayBack` tells the user how to take the change back, or that nothing can.
+ * The web console's page for databases, members, users and roles (`users.ts`), and for downloading
+ * a backup. Each change is an `Action`, which the dialog of `action.ts` confirms and runs. An
+ * action's `wayBack` tells the user how to take the change back, or that nothing can.
  *
  * @module
  */
 
-import type { ComponentChildren, VNode } from "preact";
+import { type ComponentChildren, h, type VNode } from "preact";
 import { useContext } from "preact/hooks";
-import { prefixEnd, toLatin1 } from "../base/encoding/latin1.ts";
 import { counted, formatCount } from "../base/encoding/text.ts";
 import { Admin } from "../client/admin.ts";
 import type { DatabaseInfo, Databases } from "../client/databases/databases.ts";
-import type {
-  MemberCondition,
-  NodeRow,
+import {
+  type MemberCondition,
+  membersOf,
+  type NodeRow,
 } from "../client/admin/cluster_summary.ts";
 import { replicasText } from "../client/admin/replica_advice.ts";
-import { type Permission, type UserList, Users } from "../client/users.ts";
-import { BACKUP_ROLE, BUILT_IN_ROLES } from "../proto/formats/roles.ts";
-import { type Action, actionButton, commandLine, UserRoles } from "./action.ts";
-import { keysIn, node } from "./api.ts";
-import { commandText, lineOf, quoted, textWord } from "./display.ts";
-import { bytesOf, capitalized, durationText, sizeText } from "./units.ts";
+import { BACKUP_ROLE } from "../proto/formats/roles.ts";
+import {
+  type Action,
+  actionButton,
+  commandLine,
+  Notice,
+  UserRoles,
+} from "./action.ts";
+import { node } from "./api.ts";
+import { commandText, quoted } from "./display.ts";
+import { bytesOf, durationText, sizeText } from "./units.ts";
 import { href } from "./location.ts";
 import { leaderOf, nodeTable, POLL, pollMembers } from "./overview.ts";
 import { mayReadAll, type Roles } from "./rights.ts";
+import { UsersAndRoles } from "./users.ts";
 import {
   ACTIONS_COLUMN,
   badge,
   card,
-  columns,
   download,
   grid,
+  nameColumn,
   note,
   numberColumn,
   type PageProps,
@@ -41,7 +47,7 @@ import {
   when,
 } from "./view.ts";
 
-const { a, code, div, p } = tags;
+const { a, p } = tags;
 
 export function Administration(
   { databases, drainingNodes }: PageProps,
@@ -49,11 +55,6 @@ export function Administration(
   const members = useLoad(pollMembers, [], POLL);
   const memberTable = (rows: readonly NodeRow[]) =>
     nodeTable(rows, (member) => memberActions(member, { rows, drainingNodes }));
-  const users = useLoad(
-    async (signal) => new Users(await node.client(), { signal }).list(),
-    [],
-    POLL,
-  );
   const roles = useContext(UserRoles);
   const adder = (action: Action) => actionButton(action.title, action, "");
   const about =
@@ -66,24 +67,13 @@ export function Administration(
       databases.flatMap(splitAdviceOf),
     ),
     card("Members", adder(ADD_MEMBER), when(members, memberTable)),
-    columns(
-      card("Users", users.data && adder(ADD_USER), when(users, userTable)),
-      card(
-        "Roles",
-        users.data && adder(ADD_ROLE),
-        when(users, (list) => roleTable(list, databases)),
-      ),
-    ),
+    h(UsersAndRoles, { databases }),
     card("Backup", actionButton("Download", BACKUP, ""), note(about)),
   ];
 }
 
 async function withDatabases(change: (all: Databases) => Promise<void>) {
   await change((await node.client()).databases);
-}
-
-async function withUsers(change: (users: Users) => Promise<void>) {
-  await change(new Users(await node.client()));
 }
 
 async function clusterAdmin(): Promise<Admin> {
@@ -173,11 +163,25 @@ function splitAction({ name, shards }: DatabaseInfo, shard?: number): Action {
         [name],
         isOneShard ? { shard: String(shard) } : { shards: answer(ALL_SHARDS) },
       ),
-    run(answer, { signal }) {
+    async run(answer, { signal }) {
       const goal = isOneShard
         ? { shard }
         : { shards: Number(answer(ALL_SHARDS)) };
-      return withDatabases((all) => all.split(name, { ...goal, signal }));
+      const { databases } = await node.client();
+      const present = (await databases.list({ signal })).databases
+        .find((database) => database.name === name)?.shards.length ?? 0;
+      const wanted = goal.shards ?? present + 1;
+      if (wanted === present) {
+        throw new Error(
+          `${name} already has ${
+            counted(present, "shard")
+          }. To split it, enter a higher number.`,
+        );
+      }
+      await databases.split(name, { ...goal, signal });
+      return new Notice(
+        p(null, `${name} now has ${counted(wanted, "shard")}.`),
+      );
     },
   };
 }
@@ -249,7 +253,7 @@ function databaseTable(
     ];
   });
   const headings = [
-    "Name",
+    nameColumn("Name"),
     numberColumn("Shards"),
     numberColumn("Replicas"),
     numberColumn("Keys"),
@@ -332,180 +336,8 @@ function memberActions(
     isRunning && isVoter && nodeId !== leaderOf(rows) &&
     actionButton("Make leader", lead),
     actionButton(verb, drain),
-    actionButton("Remove", remove),
+    membersOf(rows).length > 1 && actionButton("Remove", remove),
   ];
-}
-
-// ------------------------------------------------------------------ users and roles
-
-const ADD_USER: Action = {
-  title: "New user",
-  verb: "Create",
-  questions: [{ name: "Name" }, { name: "Password", kind: "password" }],
-  command: (answer) => commandText("user add", [answer("Name")]),
-  run: (answer) =>
-    withUsers((users) => users.add(answer("Name"), answer("Password"))),
-};
-
-const ADD_ROLE: Action = {
-  title: "New role",
-  verb: "Create",
-  questions: [{ name: "Name" }],
-  command: (answer) => commandText("role add", [answer("Name")]),
-  run: (answer) => withUsers((users) => users.addRole(answer("Name"))),
-};
-
-function deleteButton(kind: "user" | "role", name: string): VNode {
-  const method = kind === "user" ? "delete" : "deleteRole";
-  return actionButton("Delete", {
-    title: `Delete the ${kind} ${name}`,
-    verb: "Delete",
-    about: kind === "user"
-      ? `Programs that sign in as ${name} stop working.`
-      : `All users with the role ${name} lose the permissions that this role gives them.`,
-    isDestructive: true,
-    command: () => commandText(`${kind} del`, [name]),
-    run: () => withUsers((users) => users[method](name)),
-  });
-}
-
-/** The button that grants or revokes a role. Returns null if the user can choose no role. */
-function roleButton(
-  verb: "grant" | "revoke",
-  { user, roles }: { user: string; roles: readonly string[] },
-): VNode | null {
-  const text = capitalized(verb);
-  return roles.length === 0 ? null : actionButton(text, {
-    title: `${text} a role ${verb === "grant" ? "to" : "from"} ${user}`,
-    verb: text,
-    ...verb === "revoke" && { isDestructive: true },
-    questions: [{ name: "Role", kind: roles }],
-    command: (answer) => commandText(`user ${verb}`, [user, answer("Role")]),
-    run: (answer) =>
-      withUsers((users) => users[`${verb}Role`](user, answer("Role"))),
-  });
-}
-
-function userTable(
-  { users, roles, isAuthEnabled }: UserList,
-): ComponentChildren {
-  const all = [
-    ...new Set([...roles.map(({ name }) => name), ...BUILT_IN_ROLES]),
-  ];
-  const rows = users.map(({ name: user, roles: own, denoKvDatabase }) => {
-    const remove = deleteButton("user", user);
-    if (denoKvDatabase) return [user, `token for ${denoKvDatabase}`, remove];
-    const name = "New password";
-    const password: Action = {
-      title: `Password of ${user}`,
-      verb: "Change",
-      about:
-        `Changing the password signs out ${user} everywhere. Programs that use the old password stop working.`,
-      questions: [{ name, kind: "password" }],
-      command: () => commandText("user password", [user]),
-      run: (answer) =>
-        withUsers((users) => users.setPassword(user, answer(name))),
-    };
-    return [user, own.join(", ") || "none", [
-      roleButton("grant", {
-        user,
-        roles: all.filter((role) => !own.includes(role)),
-      }),
-      roleButton("revoke", { user, roles: own }),
-      actionButton("Password", password),
-      remove,
-    ]];
-  });
-  const off =
-    "Authentication is off, so anyone can do everything, whatever these roles say. To turn it on, run this command:";
-  return [
-    grid(["Name", "Roles", ACTIONS_COLUMN], rows),
-    !isAuthEnabled && [note(off), commandLine("dkv auth enable")],
-  ];
-}
-
-/** The kinds of access, as the command line spells them. */
-const ACCESS_WORDS = { read: "read", write: "write", readWrite: "read-write" };
-
-function grantAction(role: string, databases: readonly DatabaseInfo[]): Action {
-  return {
-    title: `Grant a permission to ${role}`,
-    verb: "Grant",
-    questions: [
-      { name: "Access", kind: Object.values(ACCESS_WORDS) },
-      { name: "Database", kind: databases.map(({ name }) => name) },
-      { name: "Prefix of the keys", isOptional: true, ifEmpty: "all keys" },
-    ],
-    command: (answer) =>
-      commandText("role grant", [role, answer("Access")], {
-        prefix: answer("Prefix of the keys"),
-        database: answer("Database"),
-      }),
-    run(answer) {
-      const word = answer("Access");
-      const access = word === "read" || word === "write" ? word : "readWrite";
-      const keys = { prefix: answer("Prefix of the keys") };
-      const database = answer("Database");
-      return withUsers((users) =>
-        users.grantPermission(role, access, keys, { database })
-      );
-    },
-  };
-}
-
-function permissionLine(role: string, permission: Permission): VNode {
-  const { access } = permission;
-  const database = permission.database || "default";
-  const start = toLatin1(permission.start);
-  const end = permission.end ? toLatin1(permission.end) : "";
-  const [from, to] = [lineOf(start), lineOf(end)];
-  const [bounds, keys] = end === prefixEnd(start)
-    ? [`${from}…`, { prefix: textWord(start) }]
-    : end === `${start}\0`
-    ? [from, { key: textWord(start) }]
-    : [`${from} to ${to || "the end"}`, {
-      from: textWord(start) || false,
-      to: textWord(end) || false,
-    }];
-  // No key is empty, so etcd's permission for all keys begins at "\0".
-  const isAll = end === "" && start <= "\0";
-  const text = isAll ? "all keys" : bounds;
-  const revoke = actionButton("Revoke", {
-    title: `Revoke a permission from ${role}`,
-    verb: "Revoke",
-    about:
-      `The users of ${role} lose their access to ${text} in the database ${database}.`,
-    isDestructive: true,
-    command: () => commandText("role revoke", [role], { ...keys, database }),
-    run: () =>
-      withUsers((users) =>
-        users.revokePermission(role, keysIn({ start, end }), { database })
-      ),
-  });
-  const place = database === "default" ? " " : ` in ${database} `;
-  return div(
-    null,
-    `${ACCESS_WORDS[access]} `,
-    isAll ? text : code(null, text),
-    place,
-    revoke,
-  );
-}
-
-function roleTable(
-  { roles }: UserList,
-  databases: readonly DatabaseInfo[],
-): VNode {
-  const rows = roles.map(({ name: role, permissions }) => {
-    if (role === "root") return [role, "everything", null];
-    const lines = permissions.map((permission) =>
-      permissionLine(role, permission)
-    );
-    const grant = actionButton("Grant", grantAction(role, databases));
-    const actions = [grant, deleteButton("role", role)];
-    return [role, lines.length > 0 ? lines : "nothing", actions];
-  });
-  return grid(["Name", "Allows", ACTIONS_COLUMN], rows);
 }
 
 // ------------------------------------------------------------------ backup

@@ -123,9 +123,19 @@ export function textWord(key: Bytes): string {
   return utf8BytesOf(text) === key ? text : UNTYPABLE;
 }
 
+/** Like {@linkcode txnWord}, for a key, which `dkv txn` also reads in the text form of Deno KV. */
+export function txnKeyWord(key: Bytes): string {
+  const text = denoKvParts(key).length > 0
+    ? keyText(key)
+    : decodeUtf8(fromLatin1(key));
+  return text !== null && keyOf(text) === key
+    ? txnWord(utf8BytesOf(text))
+    : UNTYPABLE;
+}
+
 /**
- * Formats a key or value as a word of `dkv txn`. Returns {@linkcode UNTYPABLE} for null and for
- * bytes that aren't text: `dkv txn` doesn't read the text form of a Deno KV key.
+ * Formats a value as a word of `dkv txn`. Returns {@linkcode UNTYPABLE} for null and for bytes that
+ * aren't text.
  */
 export function txnWord(bytes: Bytes | null): string {
   const text = bytes === null ? null : decodeUtf8(fromLatin1(bytes));

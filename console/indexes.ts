@@ -267,6 +267,18 @@ function fieldsOf(answer: Answers): string[] {
   return words ? [wordsField(typedFields(words)), ...sorted] : sorted;
 }
 
+/** Throws if creating an index would change nothing. A failed index would be built again. */
+async function checkNew(
+  index: Index,
+  { database, signal }: { database: string; signal: AbortSignal },
+): Promise<void> {
+  const place = { database, prefix: index.prefix, allowStale: false };
+  const same = (await listIndexes(place, signal))
+    .find((other) => idOf(other.index) === idOf(index));
+  if (same === undefined || same.state === "failed") return;
+  throw new Error("This index exists already, so nothing was changed.");
+}
+
 function createAction(database: DatabaseInfo, prefix: Bytes): Action {
   const shown = lineOf(prefix);
   const conditionsOf = (answer: Answers) =>
@@ -305,7 +317,7 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
     ],
     command: (answer) =>
       indexCommand("create", indexOf(answer), { database: database.name }),
-    async run(answer) {
+    async run(answer, { signal }) {
       if (conditionsOf(answer).includes(null)) {
         throw new Error(`Write each condition as ${CONDITION_FORM}.`);
       }
@@ -320,6 +332,7 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
       }
       const index = indexOf(answer);
       const kv = await node.client(database.name);
+      await checkNew(index, { database: database.name, signal });
       await kv.indexes.create(toDefinition(index), { wait: false });
       const missing = await missingFieldsText(kv, toDefinition(index));
       if (missing !== null) {

@@ -8,13 +8,13 @@
 import { fromLatin1 } from "../base/encoding/latin1.ts";
 import { counted } from "../base/encoding/text.ts";
 import type { DatabaseInfo } from "../client/databases/databases.ts";
-import { History } from "../client/history.ts";
 import { LowLevel, type Transaction } from "../client/low_level.ts";
 import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
 import { denoKvParts, folderRange } from "../proto/formats/folder.ts";
 import {
   type Action,
   type ActionContext,
+  Notice,
   type Progress,
   UNTYPABLE,
 } from "./action.ts";
@@ -25,16 +25,17 @@ import {
   keyText,
   keyWord,
   lineOf,
+  txnKeyWord,
   txnWord,
   utf8BytesOf,
 } from "./display.ts";
 import { BATCH_TIMEOUT_MS } from "./last_change.ts";
-import { href, selectionHref } from "./location.ts";
+import { selectionHref } from "./location.ts";
 import type { Answers, FormQuestion } from "./questions.ts";
 import { ALL_KEYS } from "./rights.ts";
 import { msOf } from "./units.ts";
 import { type PageProps, tags } from "./view.ts";
-import { finishedView, wayBackOfDelete } from "./way_back.ts";
+import { beginPeriod, finishedView, wayBackOfDelete } from "./way_back.ts";
 
 const TTL: FormQuestion = {
   name: "TTL in seconds",
@@ -80,7 +81,7 @@ async function writeIf(
 /** {@linkcode newKeyOf} as a word of `dkv txn`. A name that the dialog refuses gets no command. */
 function newKeyWord(name: string, options: { isDenoKv: boolean }): string {
   try {
-    return txnWord(newKeyOf(name, options));
+    return txnKeyWord(newKeyOf(name, options));
   } catch {
     return UNTYPABLE;
   }
@@ -131,10 +132,21 @@ export function createAction(database: DatabaseInfo, prefix: Bytes): Action {
 const CHANGED =
   "Somebody has changed this key since you opened this dialog, so your change was not made. Close the dialog, check the key, and try again.";
 
-export function expireAction(
-  { key, modRevision }: ShownEntry,
-  database: string,
-): Action {
+/** The command for an operation on a key. Like the dialog, it spares a key that has changed. */
+function commandIfUnchanged(
+  { key, modRevision, database }: ShownEntry & { database: string },
+  operation: (keyWord: string) => string,
+): string {
+  const word = txnKeyWord(key);
+  return commandText("txn", [], {
+    if: `modRevision(${word}) = ${modRevision}`,
+    then: operation(word),
+    database,
+  });
+}
+
+export function expireAction(entry: ShownEntry, database: string): Action {
+  const { key, modRevision } = entry;
   return {
     title: "Change the TTL",
     verb: "Change",
@@ -144,19 +156,25 @@ export function expireAction(
     questions: [TTL],
     command(answer) {
       const time = answer(TTL.name) ? `${answer(TTL.name)}s` : "never";
-      return commandText("expire", [keyWord(key), time], { database });
+      return commandIfUnchanged(
+        { ...entry, database },
+        (word) => `expire ${word} ${time}`,
+      );
     },
     run(answer) {
       const expiry = { lease: 0n, ...ttlOption(answer(TTL.name)) };
-      return writeIf({
-        compares: [{ key: fromLatin1(key), modRevision }],
-        then: [{
-          type: "modify",
-          function: "keep",
-          key: fromLatin1(key),
-          ...expiry,
-        }],
-      }, { database, refusal: CHANGED });
+      return writeIf(
+        {
+          compares: [{ key: fromLatin1(key), modRevision }],
+          then: [{
+            type: "modify",
+            function: "keep",
+            key: fromLatin1(key),
+            ...expiry,
+          }],
+        },
+        { database, refusal: CHANGED },
+      );
     },
   };
 }
@@ -177,7 +195,10 @@ export function renameAction(
     questions: [{ name, value: keyWord(key).replace(UNTYPABLE, "") }],
     // `dkv rename` would replace a key that has the new name.
     command(answer) {
-      const [from, to] = [txnWord(key), newKeyWord(answer(name), { isDenoKv })];
+      const [from, to] = [
+        txnKeyWord(key),
+        newKeyWord(answer(name), { isDenoKv }),
+      ];
       return commandText("txn", [], {
         if: [`modRevision(${from}) = ${modRevision}`, `missing(${to})`],
         then: `rename ${from} ${to}`,
@@ -208,17 +229,23 @@ export function deleteKeyAction(entry: ShownEntry, database: string): Action {
     needs: { database, all: keyRange(key) },
     about: `This removes ${keyText(key)} from ${place}.`,
     isDestructive: true,
-    wayBack: [
-      "You can bring it back from ",
-      tags.a({ href: href("history", { database, key }) }, "the history"),
-      ".",
-    ],
-    command: () => commandText("del", [keyWord(key)], { database }),
-    run: () =>
-      writeIf({
-        compares: [{ key: fromLatin1(key), modRevision }],
-        then: [{ type: "delete", key: fromLatin1(key) }],
-      }, { database, refusal: CHANGED }),
+    command: () =>
+      commandIfUnchanged({ ...entry, database }, (word) => `del ${word}`),
+    async run(_, { signal }) {
+      const endPeriod = await beginPeriod(
+        { database, key, prefix: "" },
+        signal,
+      );
+      await writeIf(
+        {
+          compares: [{ key: fromLatin1(key), modRevision }],
+          then: [{ type: "delete", key: fromLatin1(key) }],
+        },
+        { database, refusal: CHANGED },
+      );
+      const done = tags.p(null, `${keyText(key)} was deleted.`);
+      return new Notice([done, wayBackOfDelete(await endPeriod())]);
+    },
   };
 }
 
@@ -264,18 +291,16 @@ async function deleteFolder(
       `Nothing was deleted, because the folder has grown to ${size} since you opened this dialog. Close the dialog, and check the folder again.`,
     );
   }
-  const { nowMs } = await new History(kv).bounds({ ...folder, signal });
+  const endPeriod = await beginPeriod({ database, prefix }, signal);
   // The times of the first and the last batch, for the link that brings the keys back.
   let [firstMs, lastMs] = [Infinity, 0];
   const progressAt = (deleted: number): Progress => ({
     done: `${counted(deleted, "key")} deleted`,
-    wayBack(isExact) {
+    async wayBack(isExact) {
       // A batch without a response has no known time. It may be the first of all, or the last.
-      const period = isExact
-        ? { atMs: firstMs - 1, untilMs: lastMs }
-        : { atMs: Math.min(nowMs, firstMs) - 1 };
-      return (deleted > 0 || !isExact) &&
-        wayBackOfDelete({ database, prefix, ...period });
+      if (!isExact) return wayBackOfDelete(await endPeriod());
+      const period = { atMs: firstMs - 1, revision: 0, untilMs: lastMs };
+      return deleted > 0 && wayBackOfDelete({ database, prefix, ...period });
     },
   });
   report(progressAt(0));
@@ -290,5 +315,5 @@ async function deleteFolder(
     },
   });
   if (deleted === 0) return "The folder was empty already.";
-  return finishedView(progressAt(deleted));
+  return await finishedView(progressAt(deleted));
 }

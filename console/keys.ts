@@ -31,6 +31,7 @@ import {
 } from "./api.ts";
 import { keyField, keyText, keyView } from "./display.ts";
 import { Expiry } from "./expiry.ts";
+import { filterOf } from "./filter_form.ts";
 import {
   FilterLinks,
   type IndexesProps,
@@ -57,7 +58,7 @@ import {
   type RowPage,
   treeLink,
 } from "./records.ts";
-import { filterOf, ScanForm, ScanResults } from "./scan_view.ts";
+import { ScanForm, ScanResults } from "./scan_view.ts";
 import { session } from "./session.ts";
 import { EDITED_BYTES_MAX, ValueEditor, ValueView } from "./value.ts";
 import {

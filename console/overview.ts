@@ -11,7 +11,7 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useRef } from "preact/hooks";
-import { formatCount, listed } from "../base/encoding/text.ts";
+import { formatCount } from "../base/encoding/text.ts";
 import { hasCode } from "../base/errors.ts";
 import type {
   Activity,
@@ -36,6 +36,7 @@ import type {
 import { isLimited, type NodeStatus } from "../proto/formats/node_status.ts";
 import { node } from "./api.ts";
 import { Chart } from "./chart.ts";
+import { nextStepsOf, withDown } from "./next_steps.ts";
 import { Top } from "./top.ts";
 import {
   capitalized,
@@ -220,21 +221,16 @@ function headline(
       statuses.flatMap(({ notReady, warning }) => notReady || warning || []),
     );
   }
-  const down = downOf(rows);
-  // A node that is alone can't tell whether the other nodes are down or it is cut off from them, so
-  // the advice covers both.
-  const advice = acceptsWrites
-    ? `Start ${listed(down)}. ` +
-      `If a machine is lost, run: dkv member replace ${down[0]}`
-    : `This node can't reach ${down.join(" or ")}. ` +
-      "If these nodes are running, the network has failed, and their own consoles may tell you more. " +
-      "Otherwise start them. If their disks are lost, see docs/operations/restore.md.";
+  const members = membersOf(rows);
+  const databases = list.databases.map((database) =>
+    withDown(database, downOf(rows))
+  );
   const notes = [
-    ...down.length > 0 ? [advice] : [],
-    ...firstWarningsOf(rows, list),
+    ...nextStepsOf(summary, { members, databases }),
+    ...firstWarningsOf(rows, { ...list, databases }),
   ];
   const isHealthy = isFine(summary) && notes.length === 0 &&
-    membersOf(rows).every(({ problem }) => problem === "");
+    members.every(({ problem }) => problem === "");
   const sentence = `${isWarning ? text : capitalized(text)}.`;
   if (isHealthy) return verdict("good", `Healthy. ${sentence}`, []);
   if (!acceptsWrites && notes.length === 0) {

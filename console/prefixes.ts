@@ -1,7 +1,7 @@
 /**
  * Recognizes the prefixes for which the console's pages offer less than for a folder of records.
  * The values of Deno KV have no fields, and a text prefix that doesn't end in `/` or `:` is unsafe
- * to delete or revert.
+ * to delete, revert or download.
  *
  * @module
  */
@@ -24,10 +24,10 @@ export function isPartial(prefix: Bytes): boolean {
   return lacksSeparator(prefix) && denoKvParts(prefix).length === 0;
 }
 
-/** Says why a page doesn't offer to change the keys with a prefix; null if it may offer that. */
+/** Says why a page doesn't offer an action for the keys with a prefix; null if it may. */
 export function partialPrefixNote(
   prefix: Bytes,
-  verb: "delete" | "revert",
+  verb: "delete" | "revert" | "download",
 ): VNode | null {
   if (!isPartial(prefix)) return null;
   const text = keyText(prefix);

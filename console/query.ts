@@ -6,17 +6,16 @@
  * one of" applies to the first field without such an exact value. "Starts with" and the bounds
  * apply to the first field that neither has used, which also sorts the records. Delete goes in
  * batches, stops when it is cancelled, and deletes nothing if the query now finds more than twice
- * the confirmed number. An index of words, which is for text search, also has the box Search, whose
- * matches can't be deleted.
+ * the confirmed number. An index of words, which is for text search, has the box Search and filters
+ * on any field, and no Delete.
  *
  * @module
  */
 
-import { h, type VNode } from "preact";
+import { type ComponentChildren, h, type VNode } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { counted } from "../base/encoding/text.ts";
 import type { IndexFilter } from "../client/operations/index_query.ts";
-import { History } from "../client/history.ts";
 import { LowLevel } from "../client/low_level.ts";
 import {
   hasWords,
@@ -31,8 +30,10 @@ import {
   commandLine,
   type Progress,
 } from "./action.ts";
-import { keysIn, node, prefixRange } from "./api.ts";
+import { node, prefixRange } from "./api.ts";
 import { indexCommand, keyView } from "./display.ts";
+import { conditionOf, type FieldFilter, filterWord } from "./field_filter.ts";
+import { filterRows, filtersOf, lacksField } from "./filter_form.ts";
 import {
   type Index,
   type Order,
@@ -41,7 +42,7 @@ import {
   typedValue,
 } from "./index_form.ts";
 import { BATCH_TIMEOUT_MS } from "./last_change.ts";
-import { hrefWith, selectionHref } from "./location.ts";
+import { hrefWith, type Parameters, selectionHref } from "./location.ts";
 import { countOf, pageOf, type Query } from "./query_reads.ts";
 import { Records, type Sorting, treeLink } from "./records.ts";
 import { textOf, useUrlForm } from "./url_form.ts";
@@ -54,7 +55,7 @@ import {
   tags,
   useLoad,
 } from "./view.ts";
-import { finishedView, wayBackOfDelete } from "./way_back.ts";
+import { beginPeriod, finishedView, wayBackOfDelete } from "./way_back.ts";
 
 const {
   button,
@@ -63,16 +64,19 @@ const {
   form,
   input,
   option,
+  p,
   select,
   summary,
   textarea,
 } = tags;
 
-const HINT =
-  `Fill in the boxes from left to right. The boxes after "equals" apply to the first field of the index for which no earlier box has a value. Type 25 for a number, "25" for a text, and 2026-12-25T10:15:00Z for a date. Ordinary words need no quotes. null also finds the records that lack the field.`;
+const BOXES_HINT =
+  `Fill in the boxes from left to right. The boxes after "equals" apply to the first field of the index for which no earlier box has a value.`;
+const TYPES_HINT =
+  `Type 25 for a number, "25" for a text, and 2026-12-25T10:15:00Z for a date. Ordinary words need no quotes. null also finds the records that lack the field.`;
 
 const SEARCH_HINT =
-  "A search finds the records that have all its words, and ignores case and accents. The last word may be a beginning.";
+  "A search finds the records that have all its words, and ignores case and accents. The last word may be a beginning, unless a space follows it.";
 
 const ORDERS: readonly Order[] = ["ascending", "descending"];
 
@@ -111,7 +115,8 @@ function wordsIn(index: Index, boxText: (name: string) => string): Words {
     gt: boxText("gt") || false,
     to: boxText("to") || false,
     lte: boxText("lte") || false,
-    search: hasWords(index) && (boxText("search").trim() || false),
+    // The parameter `search` belongs to the tree of keys.
+    search: hasWords(index) && (boxText("words") || false),
   };
 }
 
@@ -142,11 +147,22 @@ function filterOf(props: QueryProps): IndexFilter {
   };
 }
 
+/** The filters on any field, which only an index of words has. */
+function fieldFiltersOf({ index, parameters }: QueryProps): FieldFilter[] {
+  return hasWords(index) ? filtersOf(parameters) : [];
+}
+
 function queryOf(props: QueryProps): Query {
+  if (hasWords(props.index) && lacksField(props.parameters)) {
+    throw new Error(
+      "A filter has a value, but no field. Enter the field, or remove the value.",
+    );
+  }
   return {
     index: toDefinition(props.index),
     filter: filterOf(props),
-    search: wordsOf(props).search || null,
+    search: wordsOf(props).search || undefined,
+    conditions: fieldFiltersOf(props).map(conditionOf),
     allowStale: props.isStale,
   };
 }
@@ -181,7 +197,8 @@ function sortOf(
 function querySorting(props: QueryProps): Sorting {
   const { index, sortable } = props;
   const words = wordsOf(props);
-  const sorting = new Map(hasFilter(words) || index.where ? [] : sortable);
+  const isNarrowed = hasFilter(words) || fieldFiltersOf(props).length > 0;
+  const sorting = new Map(isNarrowed || index.where ? [] : sortable);
   const { field, order } = sortOf(props);
   if (field === undefined) return sorting;
   return sorting.set(pathOfField(field), {
@@ -195,20 +212,17 @@ function querySorting(props: QueryProps): Sorting {
 
 export function QueryCard(props: QueryProps): VNode {
   const { index, database: { name: database }, isStale, parameters } = props;
-  const { start = "", order } = parameters;
-  const words = wordsOf(props);
+  const { start = "" } = parameters;
+  const [words, filters] = [wordsOf(props), fieldFiltersOf(props)];
+  const inputs = [words, filters, lacksField(parameters), isStale];
   const { reverse } = sortOf(props);
   const page = useLoad(async (signal) => {
     const query = { ...queryOf(props), signal };
     return pageOf(await node.client(database), { ...query, reverse, start });
-  }, [words, reverse, start, isStale]);
-  const { data: count = 0 } = useLoad(async (signal) => {
+  }, [inputs, reverse, start]);
+  const { data: { count = 0, remarks = [] } = {} } = useLoad(async (signal) => {
     return countOf(await node.client(database), { ...queryOf(props), signal });
-  }, [words, isStale]);
-  // After a click on a column, and in a narrow window, the form would only push the records down.
-  const [open] = useState(() =>
-    !isNarrow() && (order === undefined || hasFilter(words))
-  );
+  }, inputs);
   return card(
     [
       treeLink(),
@@ -217,24 +231,28 @@ export function QueryCard(props: QueryProps): VNode {
         : "All records",
       ` by ${index.name}`,
     ],
-    count > 0 && !words.search &&
+    count > 0 && !hasWords(index) &&
       actionButton("Delete", deleteAction(props, count), ""),
-    details(
-      { class: "filter", open },
-      summary(null, "Filter"),
-      h(QueryForm, props),
-      hasWords(index) && note(SEARCH_HINT),
-      sortFieldsOf(index).length > 0 && note(HINT),
-    ),
+    h(QueryForm, props),
+    remarks.map((text) => p({ class: "banner" }, text)),
     h(Records, {
       page,
       start,
       folder: "",
       summary: count > 0 ? `The query finds ${counted(count, "record")}.` : "",
-      none: noMatchText(words),
+      none: noMatchText(words, filters),
       sorting: querySorting(props),
     }),
-    commandLine(indexCommand("query", index, { ...words, reverse, database })),
+    // `filterWord` throws for a filter that the query has refused.
+    page.data &&
+      commandLine(
+        indexCommand("query", index, {
+          ...words,
+          filter: filters.map(filterWord),
+          reverse,
+          database,
+        }),
+      ),
   );
 }
 
@@ -244,8 +262,14 @@ export function QueryCard(props: QueryProps): VNode {
  */
 function noMatchText(
   { "starts-with": _, search: __, ...words }: Words,
+  filters: readonly FieldFilter[],
 ): string {
-  const values = Object.values(words).flat().filter((word) => word !== false);
+  const values = Object.values(words).flat().filter((word) => word !== false)
+    .concat(
+      filters.flatMap(({ comparison, word }) =>
+        comparison === "contains" ? [] : word
+      ),
+    );
   return values.length === 0
     ? "No record matches."
     : `No record matches. ${readingText(values)}.`;
@@ -253,21 +277,64 @@ function noMatchText(
 
 function QueryForm(props: QueryProps): VNode {
   const { index, parameters } = props;
+  const words = wordsOf(props);
   // The labels name the field to which a box applies, which depends on the boxes before it.
-  const [typed, setTyped] = useState(wordsOf(props));
-  useLayoutEffect(() => setTyped(wordsOf(props)), [parameters]);
+  const [typed, setTyped] = useState(words);
+  useLayoutEffect(() => setTyped(words), [parameters]);
   const onInput = ({ currentTarget }: Event) => {
     const boxes = new FormData(currentTarget as HTMLFormElement);
     setTyped(wordsIn(index, (name) => String(boxes.get(name) ?? "")));
   };
+  const isSearch = hasWords(index);
+  const isFiltered = hasFilter({ ...words, search: false }) ||
+    fieldFiltersOf(props).length > 0;
+  // Open boxes push the records down. They aren't worth that in a narrow window, after a click on a
+  // column, or below the box of a search.
+  const [open] = useState(() =>
+    !isNarrow() &&
+    (isFiltered || (!isSearch && parameters["order"] === undefined))
+  );
+  const find = () => button({ class: "primary" }, "Find");
+  const search = input({ ...boxOf(parameters, "words"), type: "search" });
+  return form(
+    { class: "query", onInput, ...useUrlForm(parameters) },
+    isSearch && [
+      div({ class: "bar fields" }, field("Search for words", search), find()),
+      note(SEARCH_HINT),
+    ],
+    details(
+      { class: "filter", open },
+      summary(null, isSearch && isFiltered ? "Filter (in use)" : "Filter"),
+      isSearch && filterRows(parameters),
+      div({ class: "bar fields" }, indexBoxes(props, typed), find()),
+      note(
+        sortFieldsOf(index).length > 0
+          ? `${BOXES_HINT} ${TYPES_HINT}`
+          : TYPES_HINT,
+      ),
+    ),
+  );
+}
+
+/** The attributes of the box for a parameter of the URL. */
+function boxOf(parameters: Parameters, name: string) {
+  return { name, defaultValue: textOf(parameters, name), spellcheck: false };
+}
+
+function field(title: string, control: VNode): VNode {
+  return div({ class: "field" }, labeled(title, control));
+}
+
+/** The boxes for the fields of the index, and for the order. */
+function indexBoxes(
+  { index, parameters }: QueryProps,
+  typed: Words,
+): ComponentChildren {
   const paths = sortFieldsOf(index).map(pathOfField);
   const listed = paths[typed.equals.length] ?? "Next field";
   const ranged = paths[selectingFields(typed)] ?? "Next field";
-  const shared = (name: string) => (
-    { name, defaultValue: textOf(parameters, name), spellcheck: false }
-  );
-  const field = (title: string, control: VNode) =>
-    div({ class: "field" }, labeled(title, control));
+  const box = (title: string, name: string) =>
+    field(title, input(boxOf(parameters, name)));
   const lines = { rows: 1, placeholder: "one per line" };
   const orders = ["", ...ORDERS].map((value) => {
     const state = {
@@ -276,27 +343,21 @@ function QueryForm(props: QueryProps): VNode {
     };
     return option(state, value || "as in the index");
   });
-  return form(
-    { class: "bar fields query", onInput, ...useUrlForm(parameters) },
-    hasWords(index) && field("Search for words", input(shared("search"))),
-    paths.length > 0 &&
-      [
-        paths.map((path, at) =>
-          field(`${path} equals`, input(shared(`equals${at}`)))
-        ),
-        field(
-          `${listed} is one of`,
-          textarea({ ...shared("anyOf"), ...lines }),
-        ),
-        field(`${ranged} starts with`, input(shared("startsWith"))),
-        field(`${ranged} at least`, input(shared("from"))),
-        field(`${ranged} above`, input(shared("gt"))),
-        field(`${ranged} at most`, input(shared("lte"))),
-        field(`${ranged} below`, input(shared("to"))),
-      ],
+  return [
+    paths.length > 0 && [
+      paths.map((path, at) => box(`${path} equals`, `equals${at}`)),
+      field(
+        `${listed} is one of`,
+        textarea({ ...boxOf(parameters, "anyOf"), ...lines }),
+      ),
+      box(`${ranged} starts with`, "startsWith"),
+      box(`${ranged} at least`, "from"),
+      box(`${ranged} above`, "gt"),
+      box(`${ranged} at most`, "lte"),
+      box(`${ranged} below`, "to"),
+    ],
     labeled("Order", select({ name: "order" }, orders)),
-    button({ class: "primary" }, "Find"),
-  );
+  ];
 }
 
 /** `count` is the number of records that the user has been shown. */
@@ -321,9 +382,7 @@ function deleteAction(props: QueryProps, count: number): Action {
 }
 
 /**
- * Deletes the records in batches, and offers a _way back_: a link to the page History with the
- * period of the delete, where the user can revert it. So it asks the history for the moment before
- * the first batch, and at the end for the time of the last change.
+ * Deletes the records in batches, and offers their way back (`way_back.ts`).
  */
 async function deleteRecords(
   props: QueryProps,
@@ -342,15 +401,15 @@ async function deleteRecords(
       `Nothing was deleted, because the query now finds ${found}, far more than you have confirmed. Close the dialog, and check the query again.`,
     );
   }
-  const { prefix } = index;
-  const [history, keys] = [new History(kv), keysIn(prefixRange(prefix))];
-  const { nowMs: atMs, revision } = await history.bounds({ ...keys, signal });
-  const progressAt = (deleted: number, untilMs?: number): Progress => ({
+  const endPeriod = await beginPeriod(
+    { database, prefix: index.prefix },
+    signal,
+  );
+  const progressAt = (deleted: number): Progress => ({
     done: `${counted(deleted, "record")} deleted`,
     // `isExact` is false if one more batch has an unknown outcome, and so may have deleted records.
-    wayBack: (isExact) =>
-      (deleted > 0 || !isExact) &&
-      wayBackOfDelete({ database, prefix, atMs, revision, untilMs }),
+    wayBack: async (isExact) =>
+      (deleted > 0 || !isExact) && wayBackOfDelete(await endPeriod()),
   });
   report(progressAt(0));
   const { deleted } = await indexes.delete(definition, {
@@ -358,7 +417,5 @@ async function deleteRecords(
     timeoutMs: BATCH_TIMEOUT_MS,
     onProgress: (deleted) => report(progressAt(deleted)),
   });
-  // The records are deleted, so a failure to find the end must not look like a failed delete.
-  const last = await history.lastChange(keys).catch(() => null);
-  return finishedView(progressAt(deleted, last?.timeMs ?? undefined));
+  return await finishedView(progressAt(deleted));
 }

@@ -14,7 +14,10 @@ export type Answers = (name: string) => string;
 
 export interface FormQuestion {
   readonly name: string;
-  /** The kind of field. An array makes a list of these choices. Default: one line of text. */
+  /**
+   * The kind of field. An array makes a list of these choices, of which the first is selected. If
+   * that is empty, the user must choose another. Default: one line of text.
+   */
   readonly kind?: "number" | "password" | "lines" | readonly string[];
   readonly value?: string;
   readonly isOptional?: boolean;
@@ -40,7 +43,10 @@ export function questionField(
   return labeled(
     isOptional ? `${name} (${remark})` : name,
     typeof kind === "object"
-      ? select(shared, kind.map((value) => option({ value }, value)))
+      ? select(
+        shared,
+        kind.map((value) => option({ value }, value || "Choose…")),
+      )
       : kind === "lines"
       ? textarea({ ...shared, rows: 6, spellcheck: false })
       : input({

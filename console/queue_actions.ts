@@ -11,6 +11,7 @@
  */
 
 import type { VNode } from "preact";
+import { counted } from "../base/encoding/text.ts";
 import {
   type ListedQueue,
   type QueueDetails,
@@ -19,13 +20,14 @@ import {
 import type { Queue, QueueConfiguration } from "../client/client.ts";
 import { shownQueue } from "../proto/formats/queue_path.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
-import { actionButton } from "./action.ts";
+import { actionButton, Notice } from "./action.ts";
 import { node, prefixRange } from "./api.ts";
 import { commandText, lineOf } from "./display.ts";
 import type { Answers } from "./questions.ts";
 import { nameOf, type QueueAddress } from "./queue_text.ts";
 import type { Need } from "./rights.ts";
 import { bytesOf, capitalized, msOf } from "./units.ts";
+import { tags } from "./view.ts";
 
 /** What can be done with a message that no listener holds. */
 export type Verb = "cancel" | "retry" | "drop";
@@ -33,6 +35,7 @@ export type Verb = "cancel" | "retry" | "drop";
 const MIB = 1024 * 1024;
 /** What the dialog proposes as the size of the kept messages, as `dkv queue configure` does. */
 const KEPT_BYTES = 16 * MIB;
+const NO_WAY_BACK = "Nothing brings a removed message back.";
 const MOVED_ON =
   "Nothing was changed, because this message is gone or has another state by now.";
 
@@ -50,31 +53,38 @@ export function changeButton(verb: Verb, place: QueueAddress, id = ""): VNode {
     about: verb === "retry"
       ? `This puts ${target} back into the queue, to run again from the start.`
       : `This removes ${target} from the queue. You can't undo that.`,
-    ...verb !== "retry" &&
-      {
-        isDestructive: true,
-        wayBack: "Nothing brings a removed message back.",
-      },
+    ...verb !== "retry" && { isDestructive: true, wayBack: NO_WAY_BACK },
     command: () =>
       commandFor(place, [verb, ...id ? [id] : []], {
         all: !id,
         yes: !id && verb !== "retry",
       }),
     async run(_, { signal }) {
-      // A declaration can retry or drop the dead messages of all tenants, but has no `cancelAll`.
-      if (isDeclaration(place.queue) && verb !== "cancel") {
-        const queues = (await queuesIn(place.database)).declaration(
-          place.queue,
-        );
-        return void await queues[`${verb}All`]({ signal });
-      }
-      const queue = await queueAt(place);
       const count = id
-        ? await queue[verb](id)
-        : await queue[`${verb}All`]({ signal });
+        ? await (await queueAt(place))[verb](id)
+        : await changeAll(verb, { ...place, signal });
       if (id && count === 0) throw new Error(MOVED_ON);
+      const done = verb === "retry" ? "retried" : "removed";
+      const remark = count === 0
+        ? `There were no ${kind} messages.`
+        : verb !== "retry" && NO_WAY_BACK;
+      return new Notice(
+        tags.p(null, `${counted(count, "message")} ${done}. `, remark),
+      );
     },
   });
+}
+
+/** Returns the number of changed messages. */
+async function changeAll(
+  verb: Verb,
+  { database, queue, signal }: QueueAddress & { signal: AbortSignal },
+): Promise<number> {
+  const queues = await queuesIn(database);
+  // A declaration can retry or drop the dead messages of all tenants, but has no `cancelAll`.
+  return isDeclaration(queue) && verb !== "cancel"
+    ? await queues.declaration(queue)[`${verb}All`]({ signal })
+    : await queues.queue(queue)[`${verb}All`]({ signal });
 }
 
 /** Ends the delay of a message. */

@@ -215,11 +215,10 @@ export function DeadLetters(
       newestFirst: true,
     };
     const rows = await Promise.all(queues.map(async (queue) => {
-      const { messages } = await overview.messages({
-        ...page,
-        queue,
-        state: "dead",
-      }, { signal });
+      const { messages } = await overview.messages(
+        { ...page, queue, state: "dead" },
+        { signal },
+      );
       return messages.map((message) => messageRow(queue, message));
     }));
     return rows.flat();

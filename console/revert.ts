@@ -10,17 +10,18 @@ import { type ComponentChildren, h } from "preact";
 import { useState } from "preact/hooks";
 import { toLatin1 } from "../base/encoding/latin1.ts";
 import { counted, formatCount } from "../base/encoding/text.ts";
-import { type Diff, History, type RevertResult } from "../client/history.ts";
+import type { Diff, RevertResult } from "../client/history.ts";
 import type { Action, ActionContext, Progress } from "./action.ts";
-import { type Bytes, keysIn, node, type Range } from "./api.ts";
+import type { Bytes, Range } from "./api.ts";
 import { commandText, keyText, keyView, keyWord } from "./display.ts";
 import { BATCH_TIMEOUT_MS } from "./last_change.ts";
+import { replacePlace } from "./navigation.ts";
 import { isPartial } from "./prefixes.ts";
 import { timeText } from "./units.ts";
 import { tags, useLoad } from "./view.ts";
-import { historyLink } from "./way_back.ts";
+import { beginPeriod, historyHref } from "./way_back.ts";
 
-const { li, p, ul } = tags;
+const { a, li, p, ul } = tags;
 
 const REFUSED_KEYS_SHOWN = 10;
 
@@ -41,6 +42,8 @@ export interface Selection {
   readonly untilMs: number;
   /** True to compare and revert only the keys whose newest change is a delete. */
   readonly deletedOnly: boolean;
+  /** True if the prefix needn't end in a separator. */
+  readonly partial: boolean;
 }
 
 /** A selection whose two moments have been resolved to revisions. */
@@ -48,7 +51,7 @@ export interface Span extends Selection {
   readonly diff: Diff;
   /** Reverts `diff`. Throws if the database was replaced while the dialog was open. */
   readonly revert: Diff["revert"];
-  /** The time of the second state. Unlike in a selection, it is never 0. */
+  /** The time of the second state. Unlike in a selection, it is never 0, and never moves. */
   readonly untilMs: number;
 }
 
@@ -108,31 +111,42 @@ export function revertAction(span: Span): Action {
 }
 
 /**
- * Runs the revert, and returns the dialog's final content. The _way back_ is a link to the history
- * from just before the revert, where the user can undo the revert.
+ * Runs the revert, and returns the dialog's final content, with its way back (`way_back.ts`).
  */
 async function revert(
   span: Span,
   { report, signal }: ActionContext,
 ): Promise<ComponentChildren> {
-  const { database, key, prefix, range } = span;
+  // A page without an end moves its end to now whenever it loads. A second revert would then also
+  // undo what programs have written since the first.
+  const samePeriod = historyHref(span, span);
+  replacePlace(samePeriod);
   report({ done: "0 keys reverted", wayBack: () => null });
-  const limits = { signal, timeoutMs: BATCH_TIMEOUT_MS };
-  const history = new History(await node.client(database));
-  const before = await history.bounds({ ...keysIn(range), ...limits });
-  const { nowMs: atMs, revision } = before;
-  const link = historyLink({ database, key, prefix, atMs, revision });
-  const wayBack = ["You can take this revert back from ", link, "."];
+  const endPeriod = await beginPeriod(span, signal);
+  const wayBack = async () => {
+    const href = historyHref(await endPeriod(), { deletedOnly: false });
+    const link = a({ href }, "the history");
+    return p(null, "You can take this revert back from ", link, ".");
+  };
+  const again = a({ href: samePeriod }, "the same period");
   const progressAt = (reverted: number): Progress => ({
     done: `${counted(reverted, "key")} reverted`,
     // `isExact` is false if one more step has an unknown outcome, and so may have changed keys.
-    wayBack: (isExact) =>
-      (reverted > 0 || !isExact) &&
-      p(null, "To finish, close this dialog, and revert again. ", wayBack),
+    wayBack: async (isExact) =>
+      (reverted > 0 || !isExact) && [
+        p(
+          null,
+          "To finish, revert ",
+          again,
+          " again. Keys that have changed since its end stay as they are.",
+        ),
+        await wayBack(),
+      ],
   });
   report(progressAt(0));
   const result = await span.revert({
-    ...limits,
+    signal,
+    timeoutMs: BATCH_TIMEOUT_MS,
     onProgress: (reverted) => report(progressAt(reverted)),
   });
   const items = result.refused.slice(0, REFUSED_KEYS_SHOWN)
@@ -142,7 +156,7 @@ async function revert(
   return [
     p(null, outcomeText(result, "reverted")),
     items.length > 0 && ul(null, items),
-    result.reverted > 0 && p(null, wayBack),
+    result.reverted > 0 && await wayBack(),
   ];
 }
 

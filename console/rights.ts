@@ -1,6 +1,6 @@
 /**
  * Decides whether a user's roles allow a change, so that the console's pages offer only the buttons
- * that work. It protects nothing: the nodes check each request.
+ * that work, and says what a revoke takes away. It protects nothing: the nodes check each request.
  *
  * @module
  */
@@ -27,11 +27,7 @@ export function isAllowed(need: Need, roles: Roles): boolean {
   if (has(ROOT_ROLE)) return true;
   if ("role" in need) return has(need.role);
   const writable = rangesOf(roles, { database: need.database, to: "write" });
-  if ("some" in need) {
-    return writable.some(({ start, end }) =>
-      isBefore(start, need.some.end) && isBefore(need.some.start, end)
-    );
-  }
+  if ("some" in need) return overlaps(writable, need.some);
   // An index or a queue for all tenants concerns all keys.
   return covers(writable, isDeclaration(need.all.start) ? ALL_KEYS : need.all);
 }
@@ -40,6 +36,20 @@ export function isAllowed(need: Need, roles: Roles): boolean {
 export function mayReadAll(roles: Roles, database: string): boolean {
   return isAllowed({ role: ROOT_ROLE }, roles) ||
     covers(rangesOf(roles, { database, to: "read" }), ALL_KEYS);
+}
+
+/** How many of the keys of a range some roles may read or write. */
+export function shareOf(
+  roles: Roles,
+  { range, ...access }: {
+    database: string;
+    to: "read" | "write";
+    range: Range;
+  },
+): "all" | "some" | "none" {
+  const ranges = rangesOf(roles, access);
+  if (covers(ranges, range)) return "all";
+  return overlaps(ranges, range) ? "some" : "none";
 }
 
 /** The ranges that a user may read or write, sorted by their starts. */
@@ -70,6 +80,12 @@ function covers(sorted: readonly Range[], needed: Range): boolean {
     if (end > next) next = end;
   }
   return false;
+}
+
+function overlaps(ranges: readonly Range[], other: Range): boolean {
+  return ranges.some(({ start, end }) =>
+    isBefore(start, other.end) && isBefore(other.start, end)
+  );
 }
 
 function isBefore(key: string, end: string): boolean {

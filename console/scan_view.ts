@@ -18,16 +18,17 @@ import { folderRange } from "../proto/formats/folder.ts";
 import { readingText } from "../proto/formats/index_text.ts";
 import { type Bytes, keysIn, node } from "./api.ts";
 import { crc32 } from "./crc32.ts";
-import { COMPARISONS, conditionOf, type FieldFilter } from "./field_filter.ts";
-import { type Parameters, selectionHref } from "./location.ts";
-import { textOf, useUrlForm } from "./url_form.ts";
+import { conditionOf, type FieldFilter } from "./field_filter.ts";
+import { filterBoxes } from "./filter_form.ts";
+import { selectionHref } from "./location.ts";
+import { partialPrefixNote } from "./prefixes.ts";
+import { useUrlForm } from "./url_form.ts";
 import { entryRow, PAGE_ROWS, Records, type RowPage } from "./records.ts";
 import { MATCHES_BYTES_MAX, MATCHES_MAX, Scan } from "./scan.ts";
 import { withinQuota } from "../client/indexes/quota_wait.ts";
 import { sizeText } from "./units.ts";
 import {
   download,
-  labeled,
   note,
   type PageProps,
   tags,
@@ -36,57 +37,19 @@ import {
   when,
 } from "./view.ts";
 
-const {
-  a,
-  button,
-  div,
-  form,
-  input,
-  option,
-  p,
-  progress,
-  select,
-  span,
-} = tags;
+const { a, button, div, form, p, progress, span } = tags;
 
 const HINT =
   `The nodes read every JSON record of the folder and its subfolders, so it needs no index. Write address.city for a nested field. Type 25 for a number, "25" for a text, and 2026-12-25T10:15:00Z for a date. null also finds the records that lack the field.`;
 
-/** The filter in the URL; null if there is none. */
-export function filterOf(parameters: Parameters): FieldFilter | null {
-  const field = textOf(parameters, "field");
-  const { comparison: chosen = "equals" } = parameters;
-  const comparison = COMPARISONS.find((name) => name === chosen);
-  if (field === "" || comparison === undefined) return null;
-  return { field, comparison, word: textOf(parameters, "value") };
-}
-
 export function ScanForm(
   { parameters, prefix }: PageProps & { prefix: Bytes },
 ): VNode {
-  const filter = filterOf(parameters);
-  const box = (title: string, name: string) => {
-    const text = {
-      name,
-      defaultValue: textOf(parameters, name),
-      spellcheck: false,
-    };
-    return div(
-      { class: "field" },
-      labeled(title, input({ ...text, required: name === "field" })),
-    );
-  };
-  const choices = COMPARISONS.map((value) => {
-    const state = { value, defaultSelected: value === filter?.comparison };
-    return option(state, value);
-  });
   return div(
     { class: "filter" },
     form(
       { class: "bar fields query", ...useUrlForm(parameters) },
-      box("Field", "field"),
-      labeled("Comparison", select({ name: "comparison" }, choices)),
-      box("Value", "value"),
+      filterBoxes(parameters, { isRequired: true }),
       button({ class: "primary" }, "Find"),
       a(
         { class: "button", href: selectionHref("folder", prefix) },
@@ -160,6 +123,7 @@ function Matches(props: ScanProps & OpenScan): ComponentChildren {
   ]);
   const isRunning = state === "scanning" || state === "throttled";
   const onClick = handler(async () => setLeftOut(await save(props)));
+  const refusal = partialPrefixNote(folder, "download");
   const { comparison, word } = props.filter;
   const reading = comparison === "contains" ? "" : ` ${readingText([word])}.`;
   const none = state === "done"
@@ -175,7 +139,7 @@ function Matches(props: ScanProps & OpenScan): ComponentChildren {
           value: props.keys && scan.scannedKeys,
         }),
       span({ class: "note", role: "status" }, stateText(scan, props.keys)),
-      !isRunning && found.length > 0 &&
+      !isRunning && found.length > 0 && refusal === null &&
         button(
           { onClick, disabled: isBusy },
           `Download ${counted(found.length, "record")}`,
@@ -189,6 +153,7 @@ function Matches(props: ScanProps & OpenScan): ComponentChildren {
     error && p({ class: "state failed", role: "alert" }, error.message),
     props.remarks.map((text) => p({ class: "banner" }, text)),
     alert,
+    found.length > 0 && refusal,
     leftOut && note(leftOut),
     h(Records, { page, start, folder, summary: "", none, sorting: new Map() }),
   ];

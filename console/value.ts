@@ -24,6 +24,7 @@ import { type Bytes, node, type ShownEntry, toShown } from "./api.ts";
 import {
   commandText,
   denoKvText,
+  txnKeyWord,
   txnWord,
   wholeCharacters,
 } from "./display.ts";
@@ -281,7 +282,7 @@ function saveCommand(
   mine: { key: Bytes; value: Bytes | null },
   { seen, lease, database }: Saving,
 ): string {
-  const [key, value] = [txnWord(mine.key), txnWord(mine.value)];
+  const [key, value] = [txnKeyWord(mine.key), txnWord(mine.value)];
   return commandText("txn", [], {
     if: `modRevision(${key}) = ${seen?.modRevision ?? 0}`,
     then: `put ${key} ${value}${lease ? ` --lease ${lease}` : ""}`,

@@ -29,9 +29,10 @@ type Tag<Name extends keyof JSX.IntrinsicElements> = (
  * A function for each element, such as `tags.a({ href }, "text")`. Unlike JSX, they need no
  * compiler.
  */
-export const tags = new Proxy({}, {
-  get: (_, name: string) => h.bind(null, name),
-}) as { readonly [Name in keyof JSX.IntrinsicElements]: Tag<Name> };
+export const tags = new Proxy(
+  {},
+  { get: (_, name: string) => h.bind(null, name) },
+) as { readonly [Name in keyof JSX.IntrinsicElements]: Tag<Name> };
 
 const { button, div, h2, label, p, section, span, strong } = tags;
 
@@ -234,7 +235,7 @@ export function cardOf<T>(
 export type GridColumn = string | {
   readonly heading: string;
   /** The class of its cells. */
-  readonly layout: "number" | "actions";
+  readonly layout: "number" | "name" | "actions";
 };
 
 /** The column of a row's buttons. Only screen readers show its heading. */
@@ -242,6 +243,11 @@ export const ACTIONS_COLUMN: GridColumn = {
   heading: "Actions",
   layout: "actions",
 };
+
+/** A column of names that users choose. A long name wraps, and leaves the buttons in one line. */
+export function nameColumn(heading: string): GridColumn {
+  return { heading, layout: "name" };
+}
 
 export function numberColumn(heading: string): GridColumn {
   return { heading, layout: "number" };

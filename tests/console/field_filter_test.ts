@@ -2,7 +2,13 @@
 
 import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { conditionOf, type FieldFilter } from "../../console/field_filter.ts";
+import { conditionsOf } from "../../cli/record_filter.ts";
+import {
+  COMPARISONS,
+  conditionOf,
+  type FieldFilter,
+  filterWord,
+} from "../../console/field_filter.ts";
 import { parseExactly } from "../../proto/formats/json_text.ts";
 import { RecordFilter } from "../../proto/formats/record_filter.ts";
 
@@ -49,4 +55,17 @@ Deno.test("field_filter: it compares values of one type, also in arrays and nest
   assertEquals(found("a", "contains", "X!"), "long");
   assertEquals(found("constructor", "equals", "null").split(",").length, 10);
   assertThrows(() => found("a", "equals", "{}"), DkvError);
+  assertEquals(found(" a ", "equals", "25"), "number");
+  assertEquals(found('"a "', "equals", "25"), "");
+});
+
+Deno.test("field_filter: the command has the same condition", () => {
+  for (const field of ["a.b ", '"a "', "x=y", "größe"]) {
+    for (const word of ["25", '"25"', "on hold ", "", "2026-01-15T10:00:00Z"]) {
+      for (const comparison of COMPARISONS) {
+        const filter = { field, comparison, word };
+        assertEquals(conditionsOf([filterWord(filter)]), [conditionOf(filter)]);
+      }
+    }
+  }
 });

@@ -17,6 +17,7 @@ import {
   type Page,
   type Route,
 } from "npm:playwright-core@1.66.1";
+import { WRITE_ID_HEADER } from "../../../proto/formats/write_id.ts";
 
 export type { Browser, Page };
 
@@ -121,13 +122,13 @@ export class Tab implements AsyncDisposable {
       dialog.accept();
     });
     page.on("request", (request) => {
-      if (new URL(request.url()).origin !== url) {
+      if (new URL(request.url()).origin !== new URL(url).origin) {
         this.problems.push(`request: ${request.url()}`);
       }
     });
   }
 
-  /** `url` is the origin of a node's port for HTTP. */
+  /** `url` is the console's address, without a slash at its end. */
   static async open(
     browser: Browser,
     url: string,
@@ -212,7 +213,8 @@ export class Tab implements AsyncDisposable {
 
   /**
    * Holds back the page's calls of a method from the `nth` on, counted from 1, so that a scenario
-   * can interfere at a known point. `reached` resolves when the page has made that call.
+   * can interfere at a known point. `reached` resolves when the page has made that call. The
+   * dry runs of a revert pass, and don't count.
    */
   async hold(
     method: string,
@@ -223,7 +225,11 @@ export class Tab implements AsyncDisposable {
     let held: Route[] | null = [];
     let calls = 0;
     await this.page.route(pattern, async (route) => {
-      if (++calls < nth || held === null) return await route.continue();
+      const isDryRun = method === "Revert" &&
+        !(WRITE_ID_HEADER in route.request().headers());
+      if (isDryRun || ++calls < nth || held === null) {
+        return await route.continue();
+      }
       held.push(route);
       reached.resolve();
     });

@@ -9,34 +9,8 @@ import { assert, assertEquals, assertLess } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
 import { formatCount } from "../../../base/encoding/text.ts";
 import { Admin } from "../../../client/admin.ts";
-import type { Tab } from "./browser.ts";
 import type { Scenarios } from "./setting.ts";
-import { putRecords } from "./steps.ts";
-
-/** The methods that carry the batches of a delete and of a revert. */
-const [DELETE, REVERT] = ["Pipeline", "Revert"];
-
-/** Opens a dialog, and confirms it. Resolves when its second call of `method` is held back. */
-async function begin(
-  tab: Tab,
-  { button, method }: { button: string | RegExp; method: string },
-): Promise<() => Promise<void>> {
-  await tab.press(button);
-  // The preview of a revert calls the same method.
-  if (method === REVERT) await tab.see("will be reverted", tab.dialog);
-  const { reached, release } = await tab.hold(method, 2);
-  await tab.dialog.locator("button.danger").click();
-  await reached;
-  return release;
-}
-
-/** Reverts what the page History shows, which must be this number of deleted keys. */
-async function bringBack(tab: Tab, keys: number): Promise<void> {
-  await tab.see(`0 created, 0 changed, ${formatCount(keys)} deleted`);
-  await tab.act(/^Revert/, "Revert");
-  await tab.see(`${formatCount(keys)} keys reverted.`, tab.dialog);
-  await tab.press("Close");
-}
+import { begin, bringBack, DELETE, putRecords, REVERT } from "./steps.ts";
 
 export const INTERRUPTIONS: Scenarios = {
   async "interruption: cancel a large delete, and then its revert"(

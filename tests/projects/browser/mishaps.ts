@@ -151,7 +151,7 @@ export const MISHAPS: Scenarios = {
     await tab.act(/^Revert/, "Revert");
     await tab.see(/^25,000 keys reverted\.$/);
     await tab.press("Close");
-    await tab.see("There are no such changes in the selected period.");
+    await tab.see("Nothing is left to revert.");
     assertEquals(await kv.count({ prefix: "carts/" }), 25_000);
     await tab.go("");
     await kv.deleteRange({ prefix: "carts/" });

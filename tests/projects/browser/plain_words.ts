@@ -10,29 +10,10 @@ import { assert, assertEquals, assertMatch } from "@std/assert";
 import { encodeKey, type KeyPart } from "../../../proto/formats/denokv_key.ts";
 import { encodeStoredValue } from "../../../proto/formats/denokv_value.ts";
 import type { Client } from "../../../client/client.ts";
+import { eventually } from "../../harness/cluster.ts";
 import { bytes } from "../../harness/load.ts";
-import type { Tab } from "./browser.ts";
 import type { Scenarios } from "./setting.ts";
-
-/** Fills in a dialog that must refuse its answers, and returns the refusal. */
-async function refusalOf(
-  tab: Tab,
-  button: string,
-  answers: Record<string, string>,
-): Promise<string> {
-  await tab.press(button);
-  for (const [label, text] of Object.entries(answers)) {
-    await tab.fill(label, text, tab.dialog);
-  }
-  await tab.dialog.locator("button.danger, button.primary").click();
-  const text = await tab.dialog.getByRole("alert").innerText();
-  await tab.press("Cancel");
-  return text;
-}
-
-function countButtons(tab: Tab, name: RegExp): Promise<number> {
-  return tab.page.getByRole("button", { name }).count();
-}
+import { countButtons, refusalOf } from "./steps.ts";
 
 /** Stores a value as Deno KV does, in its database `app`. */
 async function setInDenoKv(kv: Client, key: KeyPart[], value: unknown) {
@@ -249,6 +230,87 @@ export const PLAIN_WORDS: Scenarios = {
     await dkv(rename);
     assertEquals(await texts(), [undefined, value]);
     await kv.delete(to);
+  },
+
+  async "plain words: the commands of Delete and TTL spare a changed key"(
+    { kv, tab, dkv },
+  ) {
+    await setInDenoKv(kv, ["codes", 1], "first");
+    await kv.put("it's mine", "first");
+    const ofDenoKv = Uint8Array.of(
+      ...bytes("denokv/app/"),
+      ...encodeKey(["codes", 1]),
+    );
+    for (const key of [bytes("it's mine"), ofDenoKv]) {
+      const commandOf = async (button: string, answers = {}) => {
+        const { modRevision } = (await kv.get(key))!;
+        await tab.go(
+          `keys?key=${
+            Array.from(key, (byte) => `%${byte.toString(16).padStart(2, "0")}`)
+              .join("")
+          }`,
+        );
+        await tab.see(RegExp(`^${modRevision}$`), tab.page.locator(".facts"));
+        await tab.press(button);
+        for (const [label, text] of Object.entries<string>(answers)) {
+          await tab.fill(label, text, tab.dialog);
+        }
+        const command = await tab.dialog.locator(".command code").innerText();
+        await tab.press("Cancel");
+        return command;
+      };
+      const outdated = [
+        await commandOf("TTL", { TTL: "600" }),
+        await commandOf("Delete this key"),
+      ];
+      await kv.put(key, (await kv.get(key))!.value);
+      for (const command of outdated) await dkv(command);
+      assertEquals((await kv.get(key))?.lease, 0n);
+      await dkv(await commandOf("TTL", { TTL: "600" }));
+      assert((await kv.get(key))?.expiresAtMs);
+      await dkv(await commandOf("TTL"));
+      assertEquals((await kv.get(key))?.lease, 0n);
+      await dkv(await commandOf("Delete this key"));
+      assertEquals(await kv.get(key), null);
+    }
+  },
+
+  async "plain words: a retry, a split and an index that change nothing"(
+    { kv, tab },
+  ) {
+    const letters = kv.queue("letters");
+    await letters.enqueue("dead", { backoffMs: [] });
+    const failing = await letters.listen(
+      () => Promise.reject(new Error("no")),
+      { onError() {} },
+    );
+    await eventually(
+      "a dead letter",
+      async () => (await letters.status()).dead === 1,
+    );
+    await failing.stop();
+    await tab.go("queues");
+    await tab.follow("1 dead message");
+    await tab.press("Retry all dead messages");
+    await letters.retryAll();
+    await tab.press("Retry", tab.dialog);
+    await tab.see("0 messages retried. There were no dead messages.");
+
+    await kv.databases.create("halves", { shards: 2 });
+    await tab.go("admin");
+    assertMatch(
+      await refusalOf(tab, "Split halves", { "Shards in total": "2" }),
+      /already has 2 shards/,
+    );
+    const index = await kv.indexes.create({ prefix: "pets/", name: "kind" });
+    await tab.go("keys?folder=pets/");
+    assertMatch(
+      await refusalOf(tab, "New index", { Name: "kind" }),
+      /exists already/,
+    );
+    await kv.indexes.drop(index);
+    await kv.databases.delete("halves");
+    await letters.clear();
   },
 
   async "plain words: a prefix that has neighbours, and what a revert deletes"(

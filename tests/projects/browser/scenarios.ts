@@ -25,11 +25,14 @@ import {
 import { eventually, TestCluster } from "../../harness/cluster.ts";
 import { run } from "../../harness/dkv.ts";
 import { bytes } from "../../harness/load.ts";
+import { ACCESS } from "./access.ts";
 import { type Browser, NARROW, Tab } from "./browser.ts";
 import { INTERRUPTIONS } from "./interruptions.ts";
 import { MISHAPS } from "./mishaps.ts";
 import { PLAIN_WORDS } from "./plain_words.ts";
+import { SEARCHES } from "./searches.ts";
 import type { Scenarios, Setting } from "./setting.ts";
+import { WAYS_BACK } from "./ways_back.ts";
 
 const MARKUP = "<b id=stored>bold";
 
@@ -204,6 +207,7 @@ const SCENARIOS: Scenarios = {
     await using tab = await openUrl(cluster.httpUrl("node1"));
     await tab.go("");
     await tab.see(/^Survives .*; the loss of zone east would stop default\.$/);
+    await tab.see("add a node in a third zone");
     await tab.see(/ · zone west · /);
   },
 
@@ -436,13 +440,13 @@ const SCENARIOS: Scenarios = {
     // Until the panel has loaded the saved entry, its buttons act on the old revision.
     await tab.see("mine", tab.page.locator("pre.value:not(.diff)"));
     const saved = await kv.get("motd");
-    assertEquals([saved?.value, saved?.lease], [
-      bytes("\ufeffone\r\ntwo\r\nmine"),
-      lease,
-    ]);
+    assertEquals(
+      [saved?.value, saved?.lease],
+      [bytes("\ufeffone\r\ntwo\r\nmine"), lease],
+    );
     assertEquals(
       await tab.act("Delete this key", "Delete"),
-      "dkv del motd --database default",
+      `dkv txn --if 'modRevision(motd) = ${saved?.modRevision}' --then 'del motd' --database default`,
     );
     assertEquals(await kv.get("motd"), null);
     assertEquals(
@@ -705,9 +709,9 @@ const SCENARIOS: Scenarios = {
     const edited =
       '{\n  "id": 12345678901234567890,\n  "x": [\n    1.0\n  ]\n},';
     assertEquals(await stored("cfg:a"), edited);
-    assertEquals(
+    assertMatch(
       await tab.act("TTL", "Change", { TTL: "7200" }),
-      "dkv expire cfg:a 7200s --database default",
+      /^dkv txn --if .* --then 'expire cfg:a 7200s' --database default$/,
     );
     await tab.press("Rename this key");
     await tab.fill("New name", "cfg:taken", tab.dialog);
@@ -717,10 +721,10 @@ const SCENARIOS: Scenarios = {
     await tab.act("Rename this key", "Rename", { "New name": "cfg:b" });
     await tab.see("cfg:b", tab.page.locator("h2"));
     await tab.see(/^TTL /, tab.page.locator(".facts"));
-    assertEquals([await stored("cfg:a"), await stored("cfg:b")], [
-      undefined,
-      edited,
-    ]);
+    assertEquals(
+      [await stored("cfg:a"), await stored("cfg:b")],
+      [undefined, edited],
+    );
     await tab.act("TTL", "Change");
     await tab.see("never", tab.page.locator(".facts"));
     await kv.put("cfg:b", "changed elsewhere");
@@ -830,11 +834,14 @@ const SCENARIOS: Scenarios = {
     await tab.go(`history?database=wide&prefix=t&at=${+period!.since - 1}`);
     await tab.see(/^1 created/);
     await tab.follow("Deleted keys");
+    await tab.see("To revert keys, enter a prefix that ends in / or :");
+    await tab.go(`history?database=wide&view=deleted&at=${+period!.since - 1}`);
     await tab.see("0 created, 0 changed, 3,020 deleted");
-    const command = await tab.act(/^Revert/, "Revert");
+    const command = await tab.act(/^Revert/, "Revert", { "to confirm": "all" });
     await tab.see("3,020 keys reverted.");
-    await tab.press("Close");
-    assertEquals(await wide.count({ prefix: "t" }), keys.length + 1);
+    await tab.follow("the history");
+    await tab.see("3,020 created, 0 changed, 0 deleted");
+    assertEquals(await wide.count({ prefix: "" }), keys.length + 1);
     assertMatch(command, / --deleted /);
     assertMatch(await dkv(command), /^0 keys reverted/);
     await kv.databases.delete("wide");
@@ -1025,6 +1032,7 @@ const SCENARIOS: Scenarios = {
     for (const value of ["to acme", "to globex"]) await tab.see(value);
     await tab.assertAccessible();
     await tab.act("Retry all dead messages", "Retry");
+    await tab.see("2 messages retried.");
     assertEquals((await texts.status()).ready, 2);
     await tab.assertAccessible();
     assertEquals(
@@ -1053,7 +1061,11 @@ const SCENARIOS: Scenarios = {
         "Prefix of the keys": "shop/items/",
       }),
     );
-    await tab.act("New user", "Create", { Name: "ann", Password: "pear" });
+    await tab.act("New user", "Create", {
+      Name: "ann",
+      Password: "pear",
+      "Repeat it": "pear",
+    });
     assertEquals(
       await tab.act("Grant a role to ann", "Grant"),
       "dkv user grant ann shopper",
@@ -1155,6 +1167,9 @@ const SCENARIOS: Scenarios = {
   ...MISHAPS,
   ...PLAIN_WORDS,
   ...INTERRUPTIONS,
+  ...WAYS_BACK,
+  ...SEARCHES,
+  ...ACCESS,
 
   async "a surprise: both other nodes freeze"({ cluster, tab }) {
     const others = ["node2", "node3"];
@@ -1192,6 +1207,7 @@ const SCENARIOS: Scenarios = {
     assertEquals(await squares(".leader, .follower").count(), 0);
     assertEquals(await squares(".unknown").count(), 4);
     await tab.see("The list of databases is from");
+    await tab.see(`replicas missing on ${[leader, other].sort().join(", ")}`);
     await tab.assertAccessible();
     // People open the console only now.
     await using late = await open(survivor);

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { formatCount } from "../../../base/encoding/text.ts";
 import type { Client } from "../../../client/client.ts";
 import type { Tab } from "./browser.ts";
 
@@ -35,4 +36,48 @@ export async function edit(
   await tab.page.getByRole("textbox", { name: "Value" }).press("Control+a");
   await tab.page.keyboard.press("Delete");
   await tab.page.keyboard.insertText(text);
+}
+
+/** The methods that carry the batches of a delete and of a revert. */
+export const [DELETE, REVERT] = ["Pipeline", "Revert"];
+
+/** Opens a dialog, and confirms it. Resolves when its second call of `method` is held back. */
+export async function begin(
+  tab: Tab,
+  { button, method }: { button: string | RegExp; method: string },
+): Promise<() => Promise<void>> {
+  await tab.press(button);
+  if (method === REVERT) await tab.see("will be reverted", tab.dialog);
+  const { reached, release } = await tab.hold(method, 2);
+  await tab.dialog.locator("button.danger").click();
+  await reached;
+  return release;
+}
+
+/** Reverts what the page History shows, which must be this number of deleted keys. */
+export async function bringBack(tab: Tab, keys: number): Promise<void> {
+  await tab.see(`0 created, 0 changed, ${formatCount(keys)} deleted`);
+  await tab.act(/^Revert/, "Revert");
+  await tab.see(`${formatCount(keys)} keys reverted.`, tab.dialog);
+  await tab.press("Close");
+}
+
+/** Fills in a dialog that must refuse its answers, and returns the refusal. */
+export async function refusalOf(
+  tab: Tab,
+  button: string,
+  answers: Record<string, string>,
+): Promise<string> {
+  await tab.press(button);
+  for (const [label, text] of Object.entries(answers)) {
+    await tab.fill(label, text, tab.dialog);
+  }
+  await tab.dialog.locator("button.danger, button.primary").click();
+  const text = await tab.dialog.getByRole("alert").innerText();
+  await tab.press("Cancel");
+  return text;
+}
+
+export function countButtons(tab: Tab, name: RegExp): Promise<number> {
+  return tab.page.getByRole("button", { name }).count();
 }
