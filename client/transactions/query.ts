@@ -10,6 +10,9 @@
  * @module
  */
 
+import { toLatin1 } from "../../base/encoding/latin1.ts";
+import { allSteps } from "../../base/resources/scheduler.ts";
+import { UNMETERED } from "../../base/resources/work.ts";
 import {
   gapOfCursor,
   type IndexSelection,
@@ -69,6 +72,26 @@ export function* matchesAmong(
   }
 }
 
+/**
+ * The matches that have the words of a search. `select` is called at the first of them, when the
+ * search has learned its rules for words.
+ *
+ * @internal
+ */
+export function* withWords(
+  matches: Iterable<Match>,
+  select: () => IndexSelection,
+): Generator<Match, undefined> {
+  let selection: IndexSelection | undefined;
+  for (const match of matches) {
+    const { keyBytes, value } = match.entry;
+    const record = { key: toLatin1(keyBytes), value };
+    selection ??= select();
+    const positions = allSteps(selection.positionsInIndex(record, UNMETERED));
+    if (positions.length > 0) yield match;
+  }
+}
+
 /** Merges the ranges, in the direction of the first page, and only as far as the caller reads. */
 function* byRank(
   ranges: OwnIndexEntry[][],
@@ -118,14 +141,17 @@ export async function* mergeMatches(
   },
 ): AsyncGenerator<Match> {
   const rest: Iterator<Match, undefined> = own[Symbol.iterator]();
-  let next = rest.next().value;
+  // The first response tells by which rules a search must test the own records.
+  let next: Match | undefined | null = null;
   for await (const match of stored) {
+    if (next === null) next = rest.next().value;
     while (next && !precedes(match.position, next.position, reverse)) {
       yield next;
       next = rest.next().value;
     }
     if (!isReplaced(match.entry)) yield match;
   }
+  if (next === null) next = rest.next().value;
   for (; next; next = rest.next().value) yield next;
 }
 

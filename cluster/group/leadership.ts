@@ -25,12 +25,14 @@
 
 import type { Settings } from "../../base/config.ts";
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
+import { hasVersion17 } from "../../base/version.ts";
 import type { RefusalCode } from "../../proto/generated/peer.ts";
 import type { Input } from "../../replicate/effect.ts";
 import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
 import { hasQuorum, isVoter } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
+import type { IndexWork } from "../../store/indexes/lifecycle.ts";
 import type { DiskRoom, RoomLevel } from "../disk/room.ts";
 import { ApplyProgress, type ApplyProgressOptions } from "./apply_progress.ts";
 import type { GroupClock } from "./group_clock.ts";
@@ -101,7 +103,8 @@ export interface LeadershipOptions {
   readonly stateCheck: Pick<StateCheck, "isDiverged" | "isOutvoted">;
   readonly store: () => {
     readonly restore: { readonly isLoading: boolean };
-    readonly indexWork: { readonly isUnfinished: boolean };
+    readonly indexWork: Pick<IndexWork, "isUnfinished" | "hasOldWords">;
+    readonly clusterVersion: number;
   };
   readonly outputs: Pick<
     GroupOutputs,
@@ -258,12 +261,13 @@ export class Leadership {
   }
 
   /**
-   * True during a restore, and the build or drop of an index. Measuring headroom is too slow to do
-   * always.
+   * True during a restore, and the build, conversion or drop of an index. Measuring headroom is too
+   * slow to do always.
    */
   get #hasBulkWork(): boolean {
-    const { restore, indexWork } = this.#options.store();
-    return restore.isLoading || indexWork.isUnfinished;
+    const store = this.#options.store(), { restore, indexWork } = store;
+    return restore.isLoading || indexWork.isUnfinished ||
+      (indexWork.hasOldWords && hasVersion17(store));
   }
 
   /**

@@ -68,7 +68,16 @@ const MARKS = `
   1 2 1 5 2s 1 4g 7 af 1 1p 4 e4 4 72 2 kg 7 31 7 gzhx 6o
 `;
 
-/** The patterns are made when the first text beyond ASCII needs them. */
+/** The zeros of the general category Nd, except the zeros that NFKD turns into ASCII. */
+const ZEROS = `
+  660 6f0 7c0 966 9e6 a66 ae6 b66 be6 c66 ce6 d66 de6 e50 ed0 f20 1040 1090 17e0 1810 1946 19d0 1a80
+  1a90 1b50 1bb0 1c40 1c50 a620 a8d0 a900 a9d0 a9f0 aa50 abf0 104a0 10d30 10d40 11066 110f0 11136
+  111d0 112f0 11450 114d0 11650 116c0 116d0 116da 11730 118e0 11950 11bf0 11c50 11d50 11da0 11f50
+  16130 16a60 16ac0 16b50 16d70 1e140 1e2f0 1e4f0 1e5f1 1e950
+`;
+
+/** These are made from the tables when the first text beyond ASCII needs them. */
+let zeros: number[] | undefined;
 let wordCharacter: RegExp | undefined;
 let markedCharacters: RegExp | undefined;
 
@@ -79,6 +88,14 @@ let markedCharacters: RegExp | undefined;
 export function isWordCharacter(character: string): boolean {
   wordCharacter ??= new RegExp(`[${rangesOf(WORD_CHARACTERS)}]`, "u");
   return wordCharacter.test(character);
+}
+
+/** The value of a decimal digit of another script than Latin; undefined for other characters. */
+export function digitOf(character: string): number | undefined {
+  zeros ??= ZEROS.trim().split(/\s+/).map((zero) => parseInt(zero, 16));
+  const code = character.codePointAt(0)!;
+  const zero = zeros.find((zero) => code >= zero && code < zero + 10);
+  return zero && code - zero;
 }
 
 /**

@@ -8,10 +8,10 @@
  * definition into the maps that its state calls for:
  *
  * ```text
- *   state      #stored   #active, #byId   #building   #untracked
- *   building   yes       yes              yes         no
- *   ready      yes       yes              no          while it lacks doubts
- *   failed     yes       no               no          no
+ *   state      #stored   #active, #byId   #building   #untracked              #unconverted
+ *   building   yes       yes              yes         no                      no
+ *   ready      yes       yes              no          while it lacks doubts   while words are old
+ *   failed     yes       no               no          no                      no
  * ```
  *
  * So an index is _active_ if each write must update its entries. A definition has two forms in
@@ -27,6 +27,8 @@
 
 import { encode } from "../../base/encoding/protobuf.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
+import { hasWords } from "../../proto/formats/index_field.ts";
+import { hasNewWords } from "../../proto/formats/index_words.ts";
 import { declarationOf, isDeclaration } from "../../proto/formats/tenant.ts";
 import {
   type StoredIndex,
@@ -86,6 +88,8 @@ export class Definitions {
    * search for the newly doubtful records has only reached `doubts.cursor` (`doubt_tracking.ts`).
    */
   readonly #untracked = new Map<Key, number>();
+  /** Likewise, the ready indexes with words of cluster version 16 (`word_conversion.ts`). */
+  readonly #unconverted = new Map<Key, number>();
   /**
    * Finds the indexes of a key (`coverage.ts`). Made from `#active` when it is needed; null after a
    * change.
@@ -120,6 +124,10 @@ export class Definitions {
 
   get hasUntracked(): boolean {
     return this.#untracked.size > 0;
+  }
+
+  get hasUnconverted(): boolean {
+    return this.#unconverted.size > 0;
   }
 
   /**
@@ -225,6 +233,11 @@ export class Definitions {
     return this.#longestWaiting(this.#untracked);
   }
 
+  /** Like {@linkcode nextToBuild}, for the indexes with old words (`word_conversion.ts`). */
+  nextToConvert(): StoredIndex | undefined {
+    return this.#longestWaiting(this.#unconverted);
+  }
+
   #longestWaiting(revisions: Map<Key, number>): StoredIndex | undefined {
     let next: Key | undefined;
     let oldest = Infinity;
@@ -267,6 +280,7 @@ export class Definitions {
     this.#declared.delete(key);
     this.#building.delete(key);
     this.#untracked.delete(key);
+    this.#unconverted.delete(key);
     this.#deactivate(key);
   }
 
@@ -281,6 +295,7 @@ export class Definitions {
     this.#byId.clear();
     this.#building.clear();
     this.#untracked.clear();
+    this.#unconverted.clear();
     this.#coverage = null;
     if (isRestoring) return;
     this.#mvcc.visit(definitionsRange(""), ({ key, position, modRevision }) => {
@@ -299,12 +314,18 @@ export class Definitions {
     const lacksDoubts = doubts === undefined || doubts.cursor !== undefined;
     if (state === "ready" && lacksDoubts) this.#untracked.set(key, revision);
     else this.#untracked.delete(key);
+    if (state === "ready" && hasWords(stored.index) && !hasNewWords(stored)) {
+      this.#unconverted.set(key, revision);
+    } else this.#unconverted.delete(key);
     if (state === "failed") return this.#deactivate(key);
     this.#byId.set(stored.id, stored);
     const active = this.#active.get(key);
     // Most saves, such as the steps of a build, change nothing that an `ActiveIndex` has. Keeping
     // the object saves computing `#coverage` again.
-    if (active && active.rules.upgrades === doubts?.upgrades) return;
+    const isSame = active && active.rules.upgrades === doubts?.upgrades &&
+      active.wordsVersion === stored.wordsVersion &&
+      active.wordsCursor === stored.wordsCursor;
+    if (isSame) return;
     this.#active.set(key, activeIndexOf(stored));
     this.#coverage = null;
   }

@@ -33,6 +33,7 @@ import {
   workToRead,
 } from "../../base/resources/work.ts";
 import { isUnindexable } from "../../proto/formats/index_entry.ts";
+import { WORDS_VERSION } from "../../proto/formats/index_words.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import { type Index, writeIndex } from "../../proto/generated/kvstore.ts";
 import { isOneKey, type Key } from "../range.ts";
@@ -239,6 +240,7 @@ class Predictor {
     const active = activeIndexOf({
       ...stored,
       doubts: { upgrades, sinceRevision: 0 },
+      wordsVersion: WORDS_VERSION,
     });
     let added = 0;
     let bytes = 0;

@@ -17,6 +17,7 @@
  *
  * These parts put and delete the keys of indexes through `index_writer.ts`. `write_doubts.ts` notes
  * the doubts of each write, and `doubt_tracking.ts` adds the missing doubts of existing records.
+ * `word_conversion.ts` gives an older index of words the present rules.
  *
  * @module
  */

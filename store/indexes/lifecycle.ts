@@ -34,6 +34,7 @@
 import { KIB, LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { WORK } from "../../base/resources/work.ts";
+import { hasWords } from "../../proto/formats/index_field.ts";
 import { isDeclaration, shownPath } from "../../proto/formats/tenant.ts";
 import type {
   AdvanceIndexes,
@@ -69,6 +70,7 @@ import {
   rangeWithIdOf,
   tenantOfEntry,
 } from "./layout.ts";
+import { convertWords } from "./word_conversion.ts";
 
 /** A step deletes entries up to this size, or up to `LIMITS.indexDeleteStepEntries`. */
 const DELETE_STEP_BYTES = 256 * KIB;
@@ -84,7 +86,7 @@ export interface IndexLifecycleNeeds extends BuildNeeds {
   readonly doubtTracking: Pick<DoubtTracking, "advance">;
   readonly writer:
     & BuildNeeds["writer"]
-    & Pick<IndexWriter, "delete" | "deleteFound">;
+    & Pick<IndexWriter, "delete" | "deleteEntry" | "deleteFound">;
 }
 
 /** What the leader must propose steps for. */
@@ -99,6 +101,8 @@ export interface IndexWork {
   readonly isUnfinished: boolean;
   /** True if a ready index lacks doubts, which steps add from cluster version 15 on. */
   readonly lacksDoubts: boolean;
+  /** True if a ready index has old words, which steps convert from cluster version 17 on. */
+  readonly hasOldWords: boolean;
 }
 
 export class IndexLifecycle implements IndexWork {
@@ -126,6 +130,10 @@ export class IndexLifecycle implements IndexWork {
 
   get lacksDoubts(): boolean {
     return this.#definitions.hasUntracked;
+  }
+
+  get hasOldWords(): boolean {
+    return this.#definitions.hasUnconverted;
   }
 
   get hasDiscarded(): boolean {
@@ -193,7 +201,7 @@ export class IndexLifecycle implements IndexWork {
    * definitions of all `indexes`, or an error if nothing was changed because of a limit.
    */
   *create(
-    { indexes, tracksDoubts }: CreateIndexesRequest,
+    { indexes, tracksDoubts, wordsVersion }: CreateIndexesRequest,
   ): Steps<FoundIndex[] | ErrorResult> {
     const distinct = new Map(
       indexes.map((index) => [definitionKey(index), index]),
@@ -214,7 +222,8 @@ export class IndexLifecycle implements IndexWork {
     for (const index of wanted) {
       if (budget.meter(this.#definitions.size * WORK.visit)) yield;
       const unbuilt = this.#unbuilt(index, revision);
-      yield* this.#build({ ...unbuilt, doubts }, revision);
+      const words = hasWords(index) && { wordsVersion };
+      yield* this.#build({ ...unbuilt, ...words, doubts }, revision);
     }
     return indexes.map((index) =>
       this.#definitions.get(index) ?? this.#definitions.inherited(index)!
@@ -240,9 +249,12 @@ export class IndexLifecycle implements IndexWork {
    * 2. If the disk or the quota `isFull`, nothing more happens.
    * 3. If an index is being built, its build goes on.
    * 4. With `tracksDoubts`, a ready index gets doubts that it lacks (`doubt_tracking.ts`).
+   * 5. With `wordsVersion`, a ready index of words is converted (`word_conversion.ts`).
    */
   *advance(
-    { isFull, pauseReason, tracksDoubts }: { isFull: boolean } & AdvanceIndexes,
+    { isFull, pauseReason, tracksDoubts, wordsVersion }:
+      & { isFull: boolean }
+      & AdvanceIndexes,
   ): Steps<void> {
     const revision = this.#store.mvcc.revision + 1;
     if (this.hasDiscarded) {
@@ -259,6 +271,7 @@ export class IndexLifecycle implements IndexWork {
     const next = this.#definitions.nextToBuild();
     if (next !== undefined) yield* this.#build(next, revision);
     else if (tracksDoubts) yield* this.#store.doubtTracking.advance(revision);
+    else if (wordsVersion) yield* convertWords(revision, this.#store);
   }
 
   /**

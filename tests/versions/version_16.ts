@@ -168,4 +168,15 @@ export async function checkVersion16(cluster: TestCluster): Promise<void> {
     );
     assertEquals(found, [key]);
   }
+  // The index gets the words of version 17. No such word was stored, and `t` was a beginning.
+  await using root = await connect(cluster.addresses, PATIENT);
+  await new Admin(root).finalizeUpgrade();
+  const counts = () =>
+    Promise.all(
+      ["to-ner", "t.", "w1-2 e-nd"].map((search) => text.count({ search })),
+    );
+  await eventually(
+    "the new words",
+    async () => `${await counts()}` === "1,0,1",
+  );
 }

@@ -80,6 +80,22 @@ clientSteps("searches", {
     assertEquals(entries.map(({ key }) => key), ["0", "1"]);
   },
 
+  async "find the digits of integers"(kv) {
+    const Order = z.object({
+      number: z.bigint(),
+      zip: z.union([z.string(), z.int()]),
+    });
+    const orders = kv.collection("order/", Order, {
+      indexes: { text: { words: ["number", "zip"] } },
+    });
+    await orders.put("1", { number: 20417n, zip: 51100 });
+    await orders.put("2", { number: 2n ** 70n, zip: "05021" });
+    const searches = ["20417 51100", "51-100", `${2n ** 70n} 05021`];
+    for (const search of searches) {
+      assertEquals(await orders.by("text").count({ search }), 1, search);
+    }
+  },
+
   async "combine with ranges, offsets, filters and totals"(kv) {
     const tickets = ticketsOf(kv, "mixed/"), text = tickets.by("text");
     await Promise.all(
@@ -134,8 +150,9 @@ clientSteps("searches", {
         indexes: { text: { words: ["body"], unique: true } },
       });
     assertThrows(unique, TypeError, "can't be unique");
-    // @ts-expect-error: the field is no text.
-    kv.collection("a/", Ticket, { indexes: { text: { words: ["at"] } } });
+    const Dated = z.object({ at: z.date() });
+    // @ts-expect-error: the field is neither a text nor a number.
+    kv.collection("a/", Dated, { indexes: { text: { words: ["at"] } } });
     const index = { prefix: "a/", name: "text" };
     await refuses(
       () => kv.indexes.create({ ...index, words: [] }),
@@ -225,9 +242,12 @@ clientSteps("searches", {
     assertEquals([await next(toner), await next(paper)], [0, 0]);
     const { revision } = await kv.put("live/1", '{"subject":"Toner","at":1}');
     assertEquals(await next(toner), 1);
-    await tickets.put("1", { subject: "Paper", at: 1 });
+    const { revision: until } = await tickets.put("1", {
+      subject: "Paper",
+      at: 1,
+    });
     assertEquals([await next(toner), await next(paper)], [0, 1]);
-    await new History(kv).revert({ prefix: "live/", since: revision });
+    await new History(kv).revert({ prefix: "live/", since: revision, until });
     assertEquals([await next(toner), await next(paper)], [1, 0]);
   },
 

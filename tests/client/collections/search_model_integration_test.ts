@@ -1,6 +1,5 @@
 /**
- * Compares searches with a plain model on three nodes, across a build, a split and a restore. The
- * model divides no text: each text is made from a list of words, which the model keeps.
+ * Compares searches with a plain model on three nodes, across a build, a split and a restore.
  */
 
 import { assert, assertEquals, assertGreater } from "@std/assert";
@@ -13,30 +12,23 @@ import {
   unchecked,
 } from "../../../client/client.ts";
 import { CommandLine } from "../../cli/command_line.ts";
+import {
+  matches,
+  SEARCH,
+  TEXT,
+  textOf,
+  type Token,
+} from "../../proto/formats/search_model.ts";
 import { clientSteps, create } from "../helpers.ts";
 
-const LONG = "x".repeat(32);
-/** Each word, and other ways to spell it. */
-const SPELLINGS: Readonly<Record<string, readonly string[]>> = {
-  printer: ["Printer", "PRINTER"],
-  print: ["prínt"],
-  fire: ["ﬁre"],
-  file: ["FILE"],
-  cafe: ["café", "cafe\u0301", "CAFÉ"],
-  strasse: ["Straße"],
-  inv: ["INV"],
-  2041: ["２０４１"],
-  20410: [],
-  打: [],
-  印: [],
-  [LONG]: [],
-  [`${LONG}a`]: [],
-  [`${LONG}b`]: [],
-};
 const TENANTS = ["ann", "bob", "cat", "dan"];
 /** A record with one of these lists has too many words, or begins too many with `w`. */
 const FILLERS = [4100, 300].map((length) =>
-  Array.from({ length }, (_, n) => `w${n}`)
+  Array.from({ length }, (_, n): Token => ({
+    part: `w${n}`,
+    typed: `w${n}`,
+    gap: " ",
+  }))
 );
 
 interface Ticket {
@@ -46,38 +38,27 @@ interface Ticket {
   at: number;
 }
 
-/** A ticket, and the words of each of its texts. */
+/** A ticket, and the tokens of each of its texts. */
 interface Known {
   readonly ticket: Ticket;
-  readonly texts: readonly (readonly string[])[];
+  readonly texts: readonly (readonly Token[])[];
 }
 
-const WORD = fc.constantFrom(...Object.keys(SPELLINGS)).chain((word) =>
-  fc.record({
-    word: fc.constant(word),
-    typed: fc.constantFrom(word, ...SPELLINGS[word]!),
-  })
-);
-const TEXT = fc.tuple(
-  fc.array(WORD, { maxLength: 6 }),
-  fc.constantFrom(" ", "-", ", ", "\n", "’"),
-  fc.nat(40).map((n) => FILLERS[n] ?? []),
-).map(([words, separator, filler]) => ({
-  words: [...filler, ...words.map(({ word }) => word)],
-  text: [...filler, ...words.map(({ typed }) => typed)].join(separator),
-}));
+const FILLED_TEXT = fc.tuple(TEXT, fc.nat(40))
+  .map(([tokens, n]) => [...FILLERS[n] ?? [], ...tokens]);
 const KNOWN = fc.tuple(
-  fc.array(TEXT, { minLength: 1, maxLength: 3 }),
+  fc.array(FILLED_TEXT, { minLength: 1, maxLength: 3 }),
   fc.uniqueArray(fc.nat(3), { minLength: 1, maxLength: 2 }),
   fc.nat(20),
 ).map(([[subject, ...notes], teams, at]): Known => ({
   ticket: {
-    subject: subject!.text,
-    ...notes.length > 0 && { notes: notes.map(({ text }) => ({ text })) },
+    subject: textOf(subject!),
+    ...notes.length > 0 &&
+      { notes: notes.map((note) => ({ text: textOf(note) })) },
     teams,
     at,
   },
-  texts: [subject!, ...notes].map(({ words }) => words),
+  texts: [subject!, ...notes],
 }));
 const CHANGE = fc.record({
   tenant: fc.constantFrom(...TENANTS),
@@ -86,10 +67,7 @@ const CHANGE = fc.record({
 });
 const QUERY = fc.record({
   tenant: fc.constantFrom(...TENANTS),
-  phrases: fc.array(fc.array(WORD, { minLength: 1, maxLength: 2 }), {
-    maxLength: 2,
-  }),
-  beginning: fc.constantFrom("", "p", "printe", "fi", "20", "w", "w29", LONG),
+  search: SEARCH,
   teams: fc.option(fc.uniqueArray(fc.nat(3), { minLength: 1, maxLength: 3 })),
   reverse: fc.boolean(),
   limit: fc.integer({ min: 1, max: 9 }),
@@ -112,23 +90,12 @@ function ticketsOf(kv: Client) {
   });
 }
 
-function searchOf({ phrases, beginning }: Query): string {
-  const typed = phrases.map((words) => words.map(({ typed }) => typed));
-  return typed.map((words) => `${words.join("-")} `).join("") + beginning;
-}
-
 function expectedKeys(model: Model, query: Query): string[] {
-  const { tenant, phrases, beginning, teams, reverse } = query;
-  const parts = phrases.map((words) =>
-    ` ${words.map(({ word }) => word).join(" ")} `
-  );
-  if (beginning !== "") parts.push(` ${beginning}`);
+  const { tenant, search, teams, reverse } = query;
   const keys = [...model].filter(([key, { ticket, texts }]) =>
-    key.startsWith(`${tenant}/`) && parts.length > 0 &&
+    key.startsWith(`${tenant}/`) &&
     (teams?.some((team) => ticket.teams.includes(team)) ?? true) &&
-    parts.every((part) =>
-      texts.some((words) => ` ${words.join(" ")} `.includes(part))
-    )
+    matches(texts, search)
   ).sort(([a, x], [b, y]) => y.ticket.at - x.ticket.at || (a < b ? -1 : 1))
     .map(([key]) => key.split("/").at(-1)!);
   return reverse ? keys.reverse() : keys;
@@ -155,7 +122,7 @@ async function compare(kv: Client, model: Model, queries: readonly Query[]) {
   let found = 0;
   for (const query of queries) {
     const { tenant, teams, reverse, limit } = query;
-    const tickets = ticketsOf(kv).of(tenant), search = searchOf(query);
+    const tickets = ticketsOf(kv).of(tenant), search = textOf(query.search);
     const expected = expectedKeys(model, query), keys: string[] = [];
     const message = JSON.stringify(query);
     for (let cursor: string | null = ""; cursor !== null;) {
@@ -196,7 +163,7 @@ async function compareInTransactions(
       const tickets = ticketsOf(kv).of(tenant).in(tx);
       await (known ? tickets.put(key, known.ticket) : tickets.delete(key));
       const list = tickets.by("text").list({
-        search: searchOf(query),
+        search: textOf(query.search),
         reverse,
       });
       return await Array.fromAsync(list, ({ key }) => key);

@@ -7,7 +7,8 @@
 
 import { createHash } from "node:crypto";
 import { foldText } from "../../../proto/formats/text_folding.ts";
-import { wordsOf } from "../../../proto/formats/words.ts";
+import { partsOf } from "../../../proto/formats/words.ts";
+import { wordsOf16 } from "../../../proto/formats/words_of_16.ts";
 
 const BLOCK_LENGTH = 256;
 
@@ -22,7 +23,7 @@ for (let first = 0; first <= 0x10ffff; first += BLOCK_LENGTH) {
     { length: BLOCK_LENGTH },
     (_, at) => `a\u094d${String.fromCodePoint(first + at)}\u094db`,
   ).join(" ");
-  const words = digestOf(wordsOf(text).join(" "));
+  const words = digestOf(JSON.stringify([partsOf(text), wordsOf16(text)]));
   const folded = digestOf(foldText(text));
   lines.push(`${first.toString(16)} words ${words} contains ${folded}`);
 }

@@ -11,9 +11,11 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
+import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
 import { CLUSTER_VERSION_SERVED } from "../../../base/version.ts";
 import type { Client } from "../../../client/client.ts";
+import { eventually } from "../../harness/cluster.ts";
 import type { Release, Site } from "./site.ts";
 
 /** Each of these must be refused until the upgrade is final, and checks its result after that. */
@@ -60,11 +62,24 @@ export async function checkNewRules(site: Site, nodeId: string): Promise<void> {
   await checkRules(kv, { release: "new", node: nodeId });
 }
 
+/** An index of words from the last release gets the new words without a step by the user. */
+async function checkSearch(kv: Client, release: Release): Promise<void> {
+  const notes = kv.collection("note/", z.object({ text: z.string() }), {
+    indexes: { text: { words: ["text"] } },
+  });
+  await notes.put("1", { text: "The Wi-Fi is down" });
+  const count = (search: string) => notes.by("text").count({ search });
+  assertEquals(await count("wi-fi"), 1);
+  if (release === "old") return assertEquals(await count("wifi"), 0);
+  await eventually("the new words", async () => await count("wifi") === 1);
+}
+
 /** Checks that each write ends as the rules of a release say. */
 async function checkRules(
   kv: Client,
   { release, node }: { release: Release; node: string },
 ): Promise<void> {
+  await checkSearch(kv, release);
   for (const [name, { write, outcomes }] of Object.entries(RULES)) {
     const outcome = await write(kv).then(
       () => "stored",

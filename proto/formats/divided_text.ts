@@ -1,0 +1,85 @@
+/**
+ * The form in which a search (`search.ts`) reads texts: the letters of all parts (`words.ts`)
+ * without anything between them, and a byte of _marks_ for each code unit. However a record and a
+ * search divide a name, its letters are the same. So `indexOf` finds the places, and the marks
+ * decide. The form is compact enough for a node to remember it for a huge text.
+ *
+ * @module
+ */
+
+import { WORK } from "../../base/resources/work.ts";
+import type { PropertyPath, RecordFields } from "./record_fields.ts";
+import { PIECE_LENGTH } from "./word_letters.ts";
+import { type Part, PartReader, SUFFIXES, textOfContent } from "./words.ts";
+
+export interface DividedText {
+  readonly letters: string;
+  readonly marks: Uint8Array;
+}
+
+/** The bits of a mark. The last code unit of a part has all but `first`. */
+export const MARK = { first: 1, last: 2, joined: 4, suffix: 8 | 16 } as const;
+const SUFFIX_SHIFT = 3;
+
+/**
+ * Follows each text. No search has this letter, so no match reaches from one text into the next.
+ */
+const END_OF_TEXT: Part = {
+  letters: "\n",
+  gap: "",
+  suffix: "",
+  isJoined: false,
+};
+
+export function dividedTextOf(parts: readonly Part[]): DividedText {
+  const letters = parts.map((part) => part.letters).join("");
+  const marks = new Uint8Array(letters.length);
+  let end = 0;
+  for (const { letters: { length }, suffix, isJoined } of parts) {
+    marks[end] = MARK.first;
+    marks[(end += length) - 1]! |= MARK.last | (isJoined ? MARK.joined : 0) |
+      SUFFIXES.indexOf(suffix) << SUFFIX_SHIFT;
+  }
+  return { letters, marks };
+}
+
+/** Puts the last `length` code units of a text before the next piece. */
+export function withOverlap(
+  piece: DividedText,
+  { before, length }: { before: DividedText; length: number },
+): DividedText {
+  const start = Math.max(0, before.letters.length - length);
+  const letters = before.letters.slice(start) + piece.letters;
+  const marks = new Uint8Array(letters.length);
+  marks.set(before.marks.subarray(start));
+  marks.set(piece.marks, letters.length - piece.letters.length);
+  return { letters, marks };
+}
+
+/** The texts at some paths of a record, in pieces. Yields nothing where the work must pause. */
+export function* piecesOf(
+  record: RecordFields,
+  paths: readonly PropertyPath[],
+): Generator<DividedText | void, void, undefined> {
+  let parts: Part[] = [], length = 0;
+  for (const path of paths) {
+    for (const content of yield* record.contentsAt(path)) {
+      const reader = new PartReader(textOfContent(content));
+      while (!reader.isDone) {
+        if (record.meter(reader.nextWork)) yield;
+        const next = reader.next();
+        if (reader.isDone && next.length > 0) next.push(END_OF_TEXT);
+        for (const part of next) {
+          parts.push(part);
+          length += part.letters.length;
+        }
+        if (record.meter(next.length * WORK.comparedWord)) yield;
+        if (length < PIECE_LENGTH) continue;
+        yield dividedTextOf(parts);
+        parts = [];
+        length = 0;
+      }
+    }
+  }
+  if (length > 0) yield dividedTextOf(parts);
+}
