@@ -94,6 +94,7 @@ import {
 import { queryAccess, queryIndex } from "../store/reads/index_query.ts";
 import { query } from "../store/operations/read_only_transaction.ts";
 import type { RangeReader } from "../store/reads/range_read.ts";
+import type { IsLate } from "../store/reads/browse.ts";
 import { checkScan, scanBytes, scanRecords } from "../store/reads/scan.ts";
 import {
   entryBytes,
@@ -307,7 +308,7 @@ export class ReadService {
     const response = await this.read(
       access,
       { ...read, bytesOf: scanBytes, priority: "scan" },
-      ({ keys }) => scanRecords(request, keys),
+      ({ keys }, isLate) => scanRecords(request, keys, { isLate }),
     );
     this.#countScanned(response.scanned);
     this.#sampler.countScanned(response.scanned, access, options);
@@ -329,18 +330,24 @@ export class ReadService {
   /**
    * Runs a read in steps, and checks the permission again before each step. The queue may drop
    * the steps of a long read and call `begin` again, up to three times in all: see
-   * {@linkcode ReadQueue.runSteps}. All these calls get the same views.
+   * {@linkcode ReadQueue.runSteps}. All these calls get the same views. A read that can
+   * return a cursor should end once it `isLate`, which counts from each call of `begin`.
    */
   async read<T>(
     access: Footprint,
     options: StepOptions<T>,
-    begin: (views: Views) => Steps<T>,
+    begin: (views: Views, isLate: IsLate) => Steps<T>,
   ): Promise<T> {
     const end = this.#sampler.begin("read", access, options);
     using views = await this.#open(access, options);
     const call = { ...options, check: () => views.check(access) };
     const { bytesOf } = options;
-    const result = await this.#queue.runSteps(() => begin(views), call, bytesOf)
+    const { clock } = this.#queue.resources.scheduler;
+    const beginNow = () => {
+      const endMs = clock.nowMs() + LIMITS.scanMsMax;
+      return begin(views, () => clock.nowMs() >= endMs);
+    };
+    const result = await this.#queue.runSteps(beginNow, call, bytesOf)
       .finally(end);
     this.countSent(bytesOf?.(result) ?? 0, access, options);
     return result;

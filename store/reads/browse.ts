@@ -81,6 +81,13 @@ const DECODING_COST = 64;
 /** One call visits about this many keys at most, because other long reads wait for it. */
 export const VISITED_KEYS_MAX = 100_000;
 
+/**
+ * True once a call that returns a cursor has had its time (`LIMITS.scanMsMax`). The call must still
+ * make some progress. The store has no clock, so the node passes this function.
+ */
+export type IsLate = () => boolean;
+export const NEVER_LATE: IsLate = () => false;
+
 /** The range of the keys in a folder: {@linkcode folderRange}, with null for no upper bound. */
 export function rangeBelow(prefix: Key): Range {
   const { start, end } = folderRange(prefix);
@@ -90,7 +97,9 @@ export function rangeBelow(prefix: Key): Range {
 /** One page of a level of the tree, or of the results of a search. */
 export function* browse(
   view: View,
-  { prefix, start, search }: TreeQuery,
+  { prefix, start, search, isLate = NEVER_LATE }: TreeQuery & {
+    isLate?: IsLate;
+  },
 ): Steps<TreePage> {
   const { start: first, end } = rangeBelow(prefix);
   const from = (start: Key | null) =>
@@ -139,6 +148,7 @@ export function* browse(
       break;
     }
     if (meter(work - before)) yield;
+    if (isLate()) break;
   }
   return { nodes, next: rest?.start ?? "" };
 }

@@ -21,17 +21,21 @@ import { type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { endOfGap } from "../tenant_gap.ts";
 import type { ScanPart } from "../versions/mvcc.ts";
 import { readEntries } from "../versions/values.ts";
-import { VISITED_KEYS_MAX } from "./browse.ts";
+import { type IsLate, NEVER_LATE, VISITED_KEYS_MAX } from "./browse.ts";
 import type { View } from "./view.ts";
 
 const PAGE_MAX = { entries: 1000, bytes: 1 * MIB } as const;
 /** How many keys one search of the key index reads. After that, the scan can jump. */
 const KEYS_PER_SEARCH = 16;
+/** The scan reads this many values at once, and then looks whether it is late. */
+const VALUES_AT_ONCE = 64;
 
 /** One page. `next` is empty after the last page. */
 export function* scanTenants(
   view: View,
-  { prefix, start, limit }: ScanTenantsRequest,
+  { prefix, start, limit, isLate = NEVER_LATE }: ScanTenantsRequest & {
+    isLate?: IsLate;
+  },
 ): Steps<{ entries: Entry[]; next: Key }> {
   const isNames = prefix === undefined;
   const entriesMax = limit > 0
@@ -41,7 +45,8 @@ export function* scanTenants(
     declaration: EVERY_TENANT + (prefix ?? ""),
     start,
   });
-  const metas: KeyVersion[] = [];
+  const metas: KeyVersion[] = [], entries: Entry[] = [];
+  const read = { source: view, at: view.point };
   let bytes = 0;
   const meter = stepsOf(KEYS_PER_STEP, view.timer);
   while (walk.next !== null) {
@@ -57,10 +62,15 @@ export function* scanTenants(
       if (isNames) walk.skipTenant(meta.key);
     }
     if (meter(walk.visited - before)) yield;
+    if (!isNames && metas.length === entries.length + VALUES_AT_ONCE) {
+      entries.push(...yield* readEntries(metas.slice(entries.length), read));
+    }
+    if (walk.next !== start && isLate()) break;
   }
-  const entries = isNames
-    ? metas.map(nameEntry)
-    : yield* readEntries(metas, { source: view, at: view.point });
+  const rest = metas.slice(entries.length);
+  entries.push(
+    ...isNames ? rest.map(nameEntry) : yield* readEntries(rest, read),
+  );
   return { entries, next: walk.next ?? "" };
 }
 
