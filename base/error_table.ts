@@ -140,12 +140,12 @@ export const ERROR_TABLE = {
     http: 404,
     advice: "stop the work that depends on it, then create a new lease",
   },
-  /** The listener has lost the message, so its transaction changed nothing. */
+  /** The listener has lost the message, or it was cancelled, so its transaction changed nothing. */
   MESSAGE_NOT_HELD: {
     class: "precondition",
     grpc: 9,
     http: 409,
-    advice: "nothing: another delivery has the message",
+    advice: "nothing: another delivery has the message, or it was cancelled",
   },
   /**
    * The result isn't available: the message doesn't exist, was cancelled, is no longer kept, or was

@@ -29,7 +29,7 @@ import type { Need } from "./rights.ts";
 import { bytesOf, capitalized, msOf } from "./units.ts";
 import { tags } from "./view.ts";
 
-/** What can be done with a message that no listener holds. */
+/** What can be done with a message. */
 export type Verb = "cancel" | "retry" | "drop";
 
 const MIB = 1024 * 1024;
@@ -41,7 +41,7 @@ const MOVED_ON =
 
 /** Without an id, the button changes all messages that `verb` applies to. */
 export function changeButton(verb: Verb, place: QueueAddress, id = ""): VNode {
-  const kind = verb === "cancel" ? "ready, blocked and delayed" : "dead";
+  const kind = verb === "cancel" ? "waiting and running" : "dead";
   const target = id ? `the message ${id}` : `all ${kind} messages`;
   const text = capitalized(verb) + (id ? "" : " all");
   return actionButton(text, {

@@ -66,7 +66,7 @@ const VERBS: Readonly<Record<State, readonly Verb[]>> = {
   delayed: ["cancel"],
   blocked: ["cancel"],
   ready: ["cancel"],
-  running: [],
+  running: ["cancel"],
   completed: [],
   dead: ["retry", "drop"],
 };

@@ -55,6 +55,7 @@ export type BatchStamp = Pick<
   | "toleratesOldFaults"
   | "closesErasedTenants"
   | "keepsTenantsClosed"
+  | "cancelsEveryState"
 >;
 
 /** The most bytes that the protobuf tag and length before a command take in a batch. */
@@ -100,6 +101,7 @@ export function encodeCommandBatch(
     toleratesOldFaults,
     closesErasedTenants,
     keepsTenantsClosed,
+    cancelsEveryState,
   }: BatchStamp = {},
 ): Uint8Array {
   assert(timeMs >= 0, () => `Log time is negative: ${timeMs}`);
@@ -117,6 +119,7 @@ export function encodeCommandBatch(
   if (toleratesOldFaults) writer.nonzero(12, 1);
   if (closesErasedTenants) writer.nonzero(13, 1);
   if (keepsTenantsClosed) writer.nonzero(14, 1);
+  if (cancelsEveryState) writer.nonzero(20, 1);
   return writer.finish();
 }
 

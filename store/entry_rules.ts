@@ -25,6 +25,8 @@ export interface LogEntryRules {
   readonly closesErasedTenants: boolean;
   /** Only the command `reopenTenant` opens a closed tenant again. */
   readonly keepsTenantsClosed: boolean;
+  /** A cancel applies to a message in any state (`queues/change_messages.ts`). */
+  readonly cancelsEveryState: boolean;
 }
 
 /** The rules of a log entry. An entry that lacks a field is from before that rule. */
@@ -36,5 +38,6 @@ export function rulesOf(batch: CommandBatch | null): LogEntryRules {
     toleratesOldFaults: batch?.toleratesOldFaults ?? false,
     closesErasedTenants: batch?.closesErasedTenants ?? false,
     keepsTenantsClosed: batch?.keepsTenantsClosed ?? false,
+    cancelsEveryState: batch?.cancelsEveryState ?? false,
   };
 }

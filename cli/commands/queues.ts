@@ -60,7 +60,7 @@ const FLAGS = {
 
 /** What each action changes, and what it prints after its count, as in "3 messages dropped". */
 const CHANGES = {
-  cancel: { kind: "waiting message", done: "cancelled" },
+  cancel: { kind: "unfinished message", done: "cancelled" },
   promote: { kind: "delayed message", done: "due now" },
   retry: { kind: "dead letter", done: "ready again" },
   drop: { kind: "dead letter", done: "dropped" },
@@ -137,7 +137,7 @@ export const queue = command({
   about: "show, pause and configure queues; retry or remove messages",
   details: [
     "list prints how many messages each queue has, and how long the oldest one has waited. It covers all databases, unless you choose one. With NAME, it prints the messages of that queue, the dead ones first, and the completed ones last, from the newest on: each with its id, its state, its holder, time or last error, the beginning of its value, and its progress or result. show prints all of one message.",
-    "cancel removes waiting messages. promote ends the delay of a message, or its pause before a retry. retry makes dead letters ready again, and drop deletes them. The queue of Deno KV is called denokv. The exit code is 1 if there is nothing to show or change.",
+    "cancel removes a message, or with --all, the waiting and running messages; a running message goes when its handler has ended. promote ends the delay of a message, or its pause before a retry. retry makes dead letters ready again, and drop deletes them. The queue of Deno KV is called denokv. The exit code is 1 if there is nothing to show or change.",
     "After pause, listeners get no messages until resume. configure changes the settings that its options name; the value off removes a setting. run enqueues the message of a schedule now.",
     "list shows a queue that is declared for all tenants as one row, with the prefix */. With --all-tenants, the actions status, listeners, pause, resume and configure mean that declaration, list NAME prints the tenants with dead letters or the longest waits, list NAME --state dead prints all dead letters with their tenants, retry and drop take --all, and undeclare removes the declaration, but no messages.",
     "In the row of one tenant, 0 own means that no listener serves only that tenant. The listeners for all tenants aren't counted there.",

@@ -196,8 +196,7 @@ export class Atomic {
   }
 
   /**
-   * Removes the message with this id if it is ready, blocked or delayed, like `Queue.cancel`. A
-   * running message stays, and the commit succeeds all the same. Enqueues and cancels take effect
+   * Cancels the message with this id, like `Queue.cancel`. Enqueues and cancels take effect
    * in the order of their calls, so a later enqueue can use the id again. The queue is named as in
    * {@linkcode Atomic.enqueue}.
    */

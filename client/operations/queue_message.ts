@@ -146,6 +146,8 @@ export class QueueMessage {
   readonly value: Uint8Array;
   /** The state of the message when it was read. */
   readonly state: MessageState;
+  /** True for a running message that was cancelled, and whose handler hasn't ended yet. */
+  readonly isCancelled: boolean;
   /**
    * The number of this or the next delivery, from 1. Deliveries whose listener was lost count, too.
    */
@@ -207,6 +209,7 @@ export class QueueMessage {
     this.id = message.id;
     this.value = value;
     this.state = message.state;
+    this.isCancelled = message.isCancelled ?? false;
     this.attempt = message.attempt;
     this.enqueuedAtMs = message.enqueuedAtMs;
     this.dueAtMs = message.dueAtMs;

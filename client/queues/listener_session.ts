@@ -16,6 +16,9 @@
  *    `waiting` or `retries`.
  * 4. When the store has the finish, the session forgets the message.
  *
+ * The stream also says which messages are cancelled. Such a job skips to its finish, unless its
+ * handler is running.
+ *
  * Two words have their own meaning here. A `doubt` is a reason to fear that the lease has ended, so
  * that other listeners may have the messages; no handler starts during a doubt. A `turn` orders the
  * sessions that compete for a credit.
@@ -61,7 +64,11 @@ import type { ListenerLease } from "./listener_lease.ts";
 import type { ListenerRoute, MessageSource } from "./listener_route.ts";
 import { failuresOf, QueueMessage } from "../operations/queue_message.ts";
 import { StartsByTenant } from "./recent_starts.ts";
-import { type FailureKind, RefusedMessages } from "./refused_messages.ts";
+import {
+  type FailureKind,
+  RefusedMessages,
+  takeFrom,
+} from "./refused_messages.ts";
 import type { RunningHandlers } from "./running_handlers.ts";
 
 /** How long a handler stays free for the message that replaces a tenant's late message. */
@@ -107,6 +114,8 @@ export class HeldJob {
   run: HandlerRun | null = null;
   /** How the job has ended; null until the listener begins to tell the store. */
   finish: Finish | null = null;
+  /** True once the store has said that the message is cancelled. */
+  isCancelled = false;
   #session: ListenerSession;
   #state: JobState = "unstarted";
 
@@ -173,7 +182,8 @@ export type SessionState = "open" | "closing" | "lost";
  * Whether a handler may be called now. Unless it is on time, its message goes back to the store.
  *
  * - `early`: the start would exceed the queue's rate limit.
- * - `late`: the delivery is too old for that limit, or the session may start no handler any more.
+ * - `late`: the delivery is too old for that limit or is cancelled, or the session may start no
+ *   handler any more.
  */
 type Timing = "early" | "on time" | "late";
 
@@ -367,9 +377,24 @@ export class ListenerSession {
         });
         this.#held.set(message.delivery, held);
         this.waiting.push(held);
+        if (message.isCancelled) this.#cancel(held);
+      }
+      for (const delivery of response.cancelled) {
+        const held = this.#held.get(delivery);
+        if (held?.isCancelled === false) this.#cancel(held);
       }
       for (const wake of this.#onArrival) wake();
     };
+  }
+
+  /** Ends a cancelled job that waits for a run, or aborts the signal of its handler. */
+  #cancel(held: HeldJob): void {
+    held.isCancelled = true;
+    held.run?.cancel();
+    const wasWaiting = takeFrom(this.waiting, held) ||
+      takeFrom(this.retries, held) ||
+      this.#refused.get(held.tenant)?.take(held);
+    if (wasWaiting) this.giveBack(held);
   }
 
   /**
@@ -477,7 +502,8 @@ export class ListenerSession {
         const error = inspectable(thrown);
         // If the tracer throws after `start` has given up the job, the job keeps its retries.
         if (end.type !== "unstarted") end = { type: "threw", error };
-        if (!(error instanceof RetryAfterError)) onHandlerError(error, message);
+        const isExpected = error instanceof RetryAfterError || held.isCancelled;
+        if (!isExpected) onHandlerError(error, message);
       }
       held.session.#conclude(held, { run, end, waitedMs });
       if (end.type === "unstarted" && this.route.isShared) {
@@ -537,7 +563,8 @@ export class ListenerSession {
    *    learn that the message's ordering key is free now.
    * 3. The handler wasn't called: the message is given back.
    * 4. The handler has returned, and wasn't interrupted: the message is completed. An interrupted
-   *    handler may have returned without doing its work.
+   *    handler may have returned without doing its work. A cancelled message gets the same finish,
+   *    which removes it.
    * 5. Otherwise, the run has failed, and `job_fate.ts` decides.
    */
   #conclude(
@@ -554,7 +581,7 @@ export class ListenerSession {
     if (end.type === "unstarted") {
       return this.#end(held, { ...finish, isUnstarted: true });
     }
-    if (end.type === "returned" && !run.isInterrupted) {
+    if (held.isCancelled || (end.type === "returned" && !run.isInterrupted)) {
       return this.#end(held, finish);
     }
     const error = run.timeout ??
@@ -582,8 +609,13 @@ export class ListenerSession {
    * The last check before a handler is called. A start that is on time counts against the rate
    * limit from now on, so call the handler without an `await` in between.
    */
-  #admit({ message, source, rateLimit }: HeldJob, waitedMs: number): Timing {
-    if (this.state !== "open" || this.doubt !== null) return "late";
+  #admit(
+    { message, source, rateLimit, isCancelled }: HeldJob,
+    waitedMs: number,
+  ): Timing {
+    if (this.state !== "open" || this.doubt !== null || isCancelled) {
+      return "late";
+    }
     if (rateLimit === null) return "on time";
     const nowMs = performance.now();
     const tenant = source.tenant ?? "";
@@ -634,6 +666,7 @@ export class ListenerSession {
 
   /** Lets a refused job wait for its next run. A closed session drops the job instead. */
   #keepForRetry(held: HeldJob, kind: FailureKind): void {
+    if (held.isCancelled) return this.#end(held, this.#finishOf(held));
     const isKept = this.state === "open" &&
       this.#refusedOf(held).add(held, kind);
     if (!isKept) this.#end(held, null);

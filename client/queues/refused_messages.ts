@@ -81,6 +81,13 @@ function kindOfStoreError(error: DkvError): FailureKind {
   return "timeout";
 }
 
+/** Removes a message from a line. Returns false if the line doesn't have it. */
+export function takeFrom<Message>(line: Message[], message: Message): boolean {
+  const at = line.indexOf(message);
+  if (at >= 0) line.splice(at, 1);
+  return at >= 0;
+}
+
 /**
  * Decides when the handlers of refused messages run again. While the store goes on refusing, only
  * one message runs after each pause, and the pauses grow. So a thousand waiting messages cause no
@@ -133,6 +140,11 @@ export class RefusedMessages<Message> {
     clearTimeout(this.#timer);
     this.#timer = undefined;
     this.#resumeFirst(2);
+  }
+
+  /** Takes a message out of its pause. Returns false if it isn't waiting here. */
+  take(message: Message): boolean {
+    return takeFrom(this.#waiting, message);
   }
 
   /** Resumes no more messages, and returns the messages that were waiting. */

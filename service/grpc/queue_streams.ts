@@ -61,7 +61,8 @@ export function messagesBytes(messages: readonly api.QueueMessage[]): number {
  * 1. The command `listen` registers the listener with this stream.
  * 2. The first response has no messages, but the time of the store.
  * 3. Each further response has the messages that the store has handed to the listener since the
- *    last response. `sentThrough` is the number of the last delivery that was sent.
+ *    last response, and names its messages that were cancelled since then. `sentThrough` is the
+ *    number of the last delivery that was sent.
  * 4. The stream ends normally if the client cancels it or the listener has left. It fails if the
  *    lease has ended, if another stream has taken over, or if its watch fails.
  * 5. If the store may still count on this stream (`mayBeListening`), the command `pauseListener`
@@ -83,6 +84,8 @@ export async function* listen(
   let sentThrough = 0;
   /** The version of the capacity in the last response's `exhausted`. Each change raises it. */
   let sentVersion: number | undefined;
+  /** The cancelled deliveries that the listener holds, and has been told of. */
+  let sentCancels: ReadonlySet<number> = new Set();
   let mayBeListening = false;
   using changes = new QueueChanges(target);
 
@@ -101,14 +104,6 @@ export async function* listen(
     changes.end(hasLeft ? null : new DkvError("LEASE_NOT_FOUND", text));
   }
 
-  const readUnsent = ({ queues }: Views) => ({
-    ...queues.deliveries(queue, lease, {
-      after: sentThrough,
-      bytesMax: RESPONSE_BYTES,
-    }),
-    exhausted: queues.exhaustedCapacity(queue, lease),
-  });
-
   try {
     await service.write({ type: "listen", request, stream }, call)
       .catch((error) => {
@@ -123,14 +118,21 @@ export async function* listen(
     const nowMs = timeMsOf(changes);
     yield { messages: [], origins: [], cancelled: [], nowMs, rateLimit: null };
     while (await changes.next()) {
-      const { hasMore, ...unsent } = await changes.read(readUnsent);
+      const { hasMore, ...unsent } = await changes.read((views) =>
+        unsentOf(views, { queue, lease, sentThrough })
+      );
       if (hasMore) changes.wake();
       const { messages, exhausted } = unsent;
-      const hasNews = messages.length > 0 || exhausted?.version !== sentVersion;
+      const cancelled = unsent.cancelled.filter((delivery) =>
+        !sentCancels.has(delivery)
+      );
+      const hasNews = messages.length > 0 || cancelled.length > 0 ||
+        exhausted?.version !== sentVersion;
       if (!hasNews || changes.hasEnded) continue;
       sentThrough = messages.at(-1)?.delivery ?? sentThrough;
       sentVersion = exhausted?.version;
-      yield { ...unsent, cancelled: [] };
+      if (cancelled.length > 0) sentCancels = new Set(unsent.cancelled);
+      yield { ...unsent, cancelled };
     }
   } finally {
     if (mayBeListening) {
@@ -140,6 +142,24 @@ export async function* listen(
       ).catch(() => {});
     }
   }
+}
+
+/** What a listener holds beyond the delivery `sentThrough`, and its state in the store. */
+function unsentOf(
+  { queues }: Views,
+  { queue, lease, sentThrough }: {
+    queue: Key;
+    lease: bigint;
+    sentThrough: number;
+  },
+) {
+  return {
+    ...queues.deliveries(queue, lease, {
+      after: sentThrough,
+      bytesMax: RESPONSE_BYTES,
+    }),
+    exhausted: queues.exhaustedCapacity(queue, lease),
+  };
 }
 
 /** The Unix time of the store. */

@@ -7,6 +7,9 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { BUILT_IN_ZONES } from "../../base/time/built_in_zones.ts";
+import { CronSchedule, type CronTiming } from "../../base/time/cron.ts";
+import type { TimeZones } from "../../base/time/time_zone.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import type { Views } from "../../cluster/group/views.ts";
@@ -85,7 +88,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
     inspect({ service, queue, ...options }, function* (views) {
       const schedules = request.skipSchedules
         ? []
-        : yield* schedulesOf(queue, views);
+        : yield* schedulesOf(queue, { views, zones: BUILT_IN_ZONES });
       const { queues, timeline } = views;
       const ownSettings = queues.ownSettings(queue);
       return {
@@ -128,8 +131,10 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
       { service, queue, ...options },
       (views) => ({
         message: views.queues.message(queue, id, viewerOf(views)),
+        successor: views.queues.successor(queue, id),
       }),
-      ({ message }) => message ? [message] : [],
+      ({ message, successor }) =>
+        [message, successor].filter((found) => !!found),
     ),
 
   async *WatchMessage({ queue, id }, { service, header }, call) {
@@ -160,8 +165,11 @@ function viewerOf(views: Views): Viewer {
   return { seesDeclaration: views.isAllowed(readQueue(EVERY_TENANT)) };
 }
 
-/** The first schedules of a queue. It pauses only if their messages are large. */
-function* schedulesOf(queue: Key, views: Views): Steps<api.QueueSchedule[]> {
+/** The first schedules of a queue. It pauses only for large messages, and to compute times. */
+function* schedulesOf(
+  queue: Key,
+  { views, zones }: { views: Views; zones: TimeZones },
+): Steps<api.QueueSchedule[]> {
   const all = views.queues.schedules(queue);
   while (all.length < ITEMS_MAX) {
     const next = views.queues.schedules(queue, all.at(-1)?.name);
@@ -169,7 +177,32 @@ function* schedulesOf(queue: Key, views: Views): Steps<api.QueueSchedule[]> {
     all.push(...next);
     yield;
   }
-  return all.slice(0, ITEMS_MAX);
+  const schedules: api.QueueSchedule[] = [];
+  for (const { unplanned, ...schedule } of all.slice(0, ITEMS_MAX)) {
+    if (unplanned !== null) {
+      schedule.nextAtMs = plannedTimeOf({ ...schedule, ...unplanned }, zones);
+      yield;
+    }
+    schedules.push(schedule);
+  }
+  return schedules;
+}
+
+/**
+ * The time that the leader is about to give a cron schedule that is new, or has just occurred. It
+ * is 0 if the schedule never occurs again, or if this node lacks its zone.
+ */
+function plannedTimeOf(
+  timer: CronTiming & { afterMs: number; localMs: number },
+  zones: TimeZones,
+): number {
+  try {
+    return new CronSchedule(timer, zones).next(timer.afterMs, timer.localMs)
+      ?.atMs ?? 0;
+  } catch (error) {
+    if (!(error instanceof DkvError)) throw error;
+    return 0;
+  }
 }
 
 /** Reads one queue. */

@@ -86,7 +86,11 @@ export function defineTransact(
         (yield* areAllTrue(request, execution));
       if (typeof succeeded !== "boolean") return succeeded;
       const changes: PreparedChange[] = [];
-      for (const operation of succeeded ? request.then : request.else) {
+      const operations = succeeded ? request.then : request.else;
+      execution.hasOnlyFinishes &&= operations.every(({ type }) =>
+        type === "finish"
+      );
+      for (const operation of operations) {
         if (execution.keys.stepBudget.meter(WORK.lookup)) yield;
         const work = definitionOf(operation).apply(operation, execution);
         const change = isSteps(work) ? yield* work : work;

@@ -50,6 +50,11 @@ export function isSuspect(head: MessageHead, store: Versioned): boolean {
     (suspicion === "early" && hasEarlySuspects(store));
 }
 
+/** True for a running message that a cancel has reached before its completion. */
+export function isCancelled({ hasCancel, hasSucceeded }: MessageHead): boolean {
+  return hasCancel && !hasSucceeded;
+}
+
 /** About how much memory a message takes on each replica. */
 export function headBytes(
   { id, orderingKey }: Pick<MessageHead, "id" | "orderingKey">,

@@ -49,6 +49,7 @@ export const NOT_RUNNING = {
   holder: "",
   isAlone: false,
   hasSucceeded: false,
+  hasCancel: false,
   hasSharedHolder: false,
   hasStarted: false,
 } as const;
@@ -72,6 +73,7 @@ export interface KeptMessagesNeeds {
 
 /** True if an enqueue with the id of this message is a duplicate at the Unix time `nowMs`. */
 export function isIdTaken(head: Head, nowMs: number): boolean {
+  if (head.hasCancel) return false;
   if (head.state !== "completed" || isWithinKeepId(head, nowMs)) return true;
   return head.idFollowsKeep && head.keptUntilMs > 0 && !head.isResultOnly;
 }

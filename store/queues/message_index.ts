@@ -195,7 +195,7 @@ export class MessageIndex {
     head.bodyBytes = body.length;
     head.noteBytes = note.length;
     this.#heads.add(head);
-    // The digest of later changes leaves these fields out. Only a completion changes `keepIdMs`.
+    // The digest of later changes leaves these fields out. `keepIdMs` can only become 0.
     this.#digest.text(head.queue);
     this.#digest.text(head.id);
     this.#digest.text(head.orderingKey);
@@ -244,7 +244,8 @@ export class MessageIndex {
     digest.tag("messageHead");
     digest.number(head.number);
     digest.number(
-      Number(head.isResultOnly) << 9 | Number(head.hasStarted) << 8 |
+      Number(head.hasCancel) << 10 | Number(head.isResultOnly) << 9 |
+        Number(head.hasStarted) << 8 |
         Number(head.hasSharedHolder) << 7 |
         Number(head.hasSucceeded) << 6 | STATE_CODE[head.state] << 3 |
         Number(head.idFollowsKeep) << 2 |

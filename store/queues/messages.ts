@@ -19,17 +19,19 @@
  *                        deliver                    ready to running, at the end of a log entry
  *   listeners.ts         complete, fail, takeBack   a finish ends the delivery
  *                        release, takeBack          the store takes a message from its listener
- *   change_messages.ts   promote, retry,            a program or an operator changes messages
+ *   change_messages.ts   promote, retry, cancel,    a program or an operator changes messages
  *                        remove, clear
  * ```
  *
  * An enqueue with `rerun` may name the id of a running message. The new message is then blocked as
- * that message's _rerun_. When a delivery ends, these rules apply in order:
+ * that message's _rerun_. So is any enqueue with the id of a cancelled message that still runs.
+ * When a delivery ends, these rules apply in order:
  *
  * 1. If `succeed` has made the success final while the handler still ran, the delivery counts as
  *    completed, even if it then fails or its listener is lost. But `clear` just removes it.
  * 2. If the message has a rerun, the rerun replaces the message, however the delivery has ended.
- * 3. Otherwise, a completed message goes to `kept_messages.ts`. A failed message waits for its
+ * 3. A cancelled message is removed, however the delivery has ended.
+ * 4. Otherwise, a completed message goes to `kept_messages.ts`. A failed message waits for its
  *    retry, or dies if it has no retry left or its listener gives up. A released message is ready
  *    again at its former place, or dies after `CRASHES_MAX` crashes.
  *
@@ -66,12 +68,14 @@ import type {
 import type { QueueChanges } from "./changes.ts";
 import { GeneratedIds } from "./generated_ids.ts";
 import { type Assignment, noteCompletion } from "./hand_out.ts";
+import { isCancelled } from "./head.ts";
 import { isIdTaken, type KeptMessages, NOT_RUNNING } from "./kept_messages.ts";
 import type { QueueWriter } from "./keys.ts";
 import type { Head, MessageIndex, QueueIndex } from "./message_index.ts";
 import { forgetDelivery } from "./rate_window.ts";
 import type { StoredQueueSettings } from "./settings.ts";
 import { returnTurn } from "./tenant_lines.ts";
+import { TOPIC, type Topics } from "./topics.ts";
 
 /** The default pauses before the retries of a failed message, as in Deno KV. */
 const BACKOFF_MS: readonly number[] = [100, 1000, 5000, 30_000, 60_000];
@@ -98,6 +102,8 @@ const LOST: Failure = {
 };
 /** Leaves a change out of the log that backups read: a restore would undo the change anyway. */
 const TRANSIENT = { isTransient: true } as const;
+/** The fields of a head whose id is free once its message is completed. */
+const FREE_ID = { keepIdMs: 0, idFollowsKeep: false } as const;
 
 /**
  * Why a running message becomes ready again: the listener never started it (`unstarted`), the
@@ -113,6 +119,7 @@ export interface MessagesNeeds {
   readonly changes: QueueChanges;
   readonly kept: KeptMessages;
   readonly settings: Pick<StoredQueueSettings, "of">;
+  readonly topics: Pick<Topics, "add">;
 }
 
 export class Messages {
@@ -121,6 +128,7 @@ export class Messages {
   readonly #changes: QueueChanges;
   readonly #kept: KeptMessages;
   readonly #settings: MessagesNeeds["settings"];
+  readonly #topics: MessagesNeeds["topics"];
   readonly #ids = new GeneratedIds();
 
   constructor(parts: MessagesNeeds) {
@@ -129,6 +137,7 @@ export class Messages {
     this.#changes = parts.changes;
     this.#kept = parts.kept;
     this.#settings = parts.settings;
+    this.#topics = parts.topics;
   }
 
   /** A declaration has its own totals, because the totals of a tenant end with its idle queue. */
@@ -286,6 +295,30 @@ export class Messages {
     this.remove(queue, head);
   }
 
+  /**
+   * Makes sure that no further delivery of a message begins, and frees its id. Returns false if the
+   * message was completed or cancelled already. A completed message keeps its result.
+   *
+   * A running message is only marked. Without it, the next message with its ordering key or its id
+   * would start beside its handler.
+   */
+  cancel(queue: QueueIndex, head: Head): boolean {
+    const { state, hasCancel, keptUntilMs } = head;
+    if (hasCancel) return false;
+    if (state === "running") {
+      this.#index.update(head, { ...FREE_ID, hasCancel: true });
+      this.#changes.messageChanged(queue, head);
+      const holding = this.#index.heads.holdingQueue(queue, head);
+      this.#topics.add(TOPIC.delivered(holding.queue, head.holder));
+      return !head.hasSucceeded;
+    }
+    if (state !== "completed" || keptUntilMs === 0) this.remove(queue, head);
+    else if (head.keepIdMs > 0 || head.idFollowsKeep) {
+      this.#index.update(head, FREE_ID);
+    }
+    return state !== "completed";
+  }
+
   /** Enqueues a dead message again, with all its retries. */
   retry(queue: QueueIndex, head: Head): void {
     const turn = this.#index.nextSequence();
@@ -363,6 +396,7 @@ export class Messages {
     head: Head,
     finish: Pick<FinishRequest, "result" | "waitedMs">,
   ): void {
+    if (isCancelled(head)) return this.clear(queue, head);
     const result = (head.hasSucceeded ? this.#index.note(head) : finish)
       ?.result;
     // The time for which the job has waited in its listener doesn't count as time of its run.
@@ -394,6 +428,7 @@ export class Messages {
     head: Head,
     failure: Pick<FinishRequest, "errors" | "giveUp" | "retryAfterMs">,
   ): void {
+    if (isCancelled(head)) return this.clear(queue, head);
     const { errors, giveUp = false, retryAfterMs } = failure;
     this.#count(queue, "failed");
     // Programs that wait for this message's result get this failure. If they went on to wait for
@@ -435,9 +470,10 @@ export class Messages {
     this.release(queue, head, "unstarted");
   }
 
-  /** Makes a running message ready again at its former place, unless it has succeeded. */
+  /** Makes a running message ready again at its former place, unless it has already ended. */
   release(queue: QueueIndex, head: Head, reason: Release): void {
     if (head.hasSucceeded) return this.complete(queue, head, {});
+    if (isCancelled(head)) return this.clear(queue, head);
     if (this.#giveWayToRerun(queue, head)) return;
     const ready = { ...NOT_RUNNING, state: "ready" } as const;
     const attempts = head.attempts + 1;

@@ -106,7 +106,7 @@ export interface QueuesNeeds {
   readonly messageIndex: MessageIndex;
   readonly state: Pick<StoreState, "wallTimeMs">;
   readonly ownership: Pick<Ownership, "currentFilter">;
-  readonly rules: Pick<LogEntryRules, "isFull">;
+  readonly rules: Pick<LogEntryRules, "isFull" | "cancelsEveryState">;
   readonly closedTenants: SchedulesNeeds["closedTenants"];
 }
 
@@ -131,9 +131,11 @@ export class Queues {
   readonly #kept: KeptMessages;
   readonly #declarations: Declarations;
   readonly #capacities: Capacities;
+  readonly #rules: QueuesNeeds["rules"];
 
   constructor(store: QueuesNeeds, observer?: MessageObserver) {
     const { stepBudget } = this.#keys = store.keys;
+    this.#rules = store.rules;
     const index = this.#index = store.messageIndex;
     const writer = this.writer = new QueueWriter(store);
     const settings = this.#settings = new StoredQueueSettings({
@@ -146,12 +148,13 @@ export class Queues {
       settings,
       stepBudget,
       ownership: store.ownership,
+      topics: this.topics,
     };
     const changes = this.#changes = new QueueChanges(index, observer);
     const kept = this.#kept = new KeptMessages(parts);
     const messages = this.messages = new Messages({ ...parts, changes, kept });
     const declarations = this.#declarations = new Declarations(parts);
-    this.#capacities = new Capacities({ ...parts, topics: this.topics });
+    this.#capacities = new Capacities(parts);
     this.listeners = new Listeners({
       ...parts,
       capacities: this.#capacities,
@@ -198,8 +201,10 @@ export class Queues {
   workToRemove({ queue, id }: ChangeMessagesRequest): number {
     if (id === "") return PAGE_WORK;
     const heads = this.#index.heads.queue(queue);
-    const head = heads?.rerunOf(id) ?? heads?.find(id);
-    return head === undefined ? WORK.lookup : workOn(head);
+    const rerun = heads?.rerunOf(id), head = rerun ?? heads?.find(id);
+    // A cancel also marks the running message for which a rerun waits.
+    const marking = rerun && this.#rules.cancelsEveryState ? WORK.message : 0;
+    return head === undefined ? WORK.lookup : workOn(head) + marking;
   }
 
   /** True if a full disk or quota must refuse a request for {@linkcode configure}. */
@@ -214,14 +219,17 @@ export class Queues {
   }
 
   /** Cancels, promotes, drops, retries or clears messages, or lets a schedule occur now. */
-  change(request: ChangeMessagesRequest): QueueChangeResponse {
+  change(
+    request: ChangeMessagesRequest,
+    rules: Pick<LogEntryRules, "cancelsEveryState"> = this.#rules,
+  ): QueueChangeResponse {
     const queue = this.#index.heads.queue(request.queue);
     if (queue === undefined) return { count: 0 };
     if (request.action !== "runSchedule") {
       if (request.id === "") {
         this.#keys.stepBudget.spend(PAGE_MESSAGES * WORK.visit);
       }
-      return changeMessages(request, queue, this.messages);
+      return changeMessages(request, { queue, messages: this.messages, rules });
     }
     return { count: Number(this.schedules.runNow(queue.queue, request.id)) };
   }
@@ -254,7 +262,10 @@ export class Queues {
     // Waiting messages go before running messages. Otherwise, each step would make room in the
     // listeners, which would get further jobs, and run them even after the queue is gone.
     for (const action of ["cancel", "clear"] as const) {
-      const { count } = this.change({ ...all, action });
+      const { count } = this.change(
+        { ...all, action },
+        { cancelsEveryState: false },
+      );
       if (count > 0) return count;
     }
     clearWindow(queue.state);

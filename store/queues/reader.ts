@@ -30,6 +30,7 @@ import {
 import {
   readScheduleTimer,
   readStoredListener,
+  type ScheduleTimer,
   type StoredListener,
 } from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
@@ -37,13 +38,14 @@ import type { Ownership } from "../ownership.ts";
 import { type Key, keyAfter } from "../range.ts";
 import type { Mvcc } from "../versions/mvcc.ts";
 import { capacityOf } from "./capacities.ts";
-import type { Head } from "./head.ts";
+import { type Head, isCancelled } from "./head.ts";
 import {
   baseOf,
   basesIn,
   firstKeys,
   KIND,
   listenerOf,
+  NO_QUEUE,
   queueOf,
   rangeWith,
   readStored,
@@ -82,6 +84,11 @@ export interface QueueReaderParts {
 export interface Viewer {
   /** True if the caller may know the listeners of the queue's declaration. Default: false. */
   readonly seesDeclaration?: boolean;
+}
+
+/** A schedule. Until the leader has computed its `nextAtMs`, that is 0, and `unplanned` is set. */
+export interface StoredSchedule extends api.QueueSchedule {
+  readonly unplanned: ScheduleTimer | null;
 }
 
 export class QueueReader {
@@ -264,12 +271,12 @@ export class QueueReader {
    * The first schedules whose names sort after `after`. Each is stored with its message, so one
    * call reads only a part of them. The result is empty after the last schedule.
    */
-  schedules(queue: Key, after = ""): api.QueueSchedule[] {
+  schedules(queue: Key, after = ""): StoredSchedule[] {
     const keys = this.#keys;
     const base = baseOf(queue);
     const timers = rangeWith(base + KIND.timer);
     const rest = { ...timers, start: keyAfter(timers.start + after) };
-    const schedules: api.QueueSchedule[] = [];
+    const schedules: StoredSchedule[] = [];
     let bytes = 0;
     for (const { key, lease } of firstKeys(keys, rest, ITEMS_MAX)) {
       if (bytes >= LIMITS.queuePageBytesMax) break;
@@ -279,10 +286,12 @@ export class QueueReader {
       // A timer has no deadline while its occurrence waits for room in the quota or on the disks,
       // or until the leader has computed the time of a cron expression. In the second case,
       // `overdueMs` is 0.
-      const nextAtMs = lease === 0n
-        ? readStored(keys, key, readScheduleTimer)!.overdueMs
-        : deadlineOf(lease);
-      schedules.push({ name, everyMs, cron, timeZone, nextAtMs });
+      const timer = lease === 0n
+        ? readStored(keys, key, readScheduleTimer)!
+        : null;
+      const nextAtMs = timer?.overdueMs ?? deadlineOf(lease);
+      const unplanned = keys.find(NO_QUEUE + key) ? timer : null;
+      schedules.push({ name, everyMs, cron, timeZone, nextAtMs, unplanned });
     }
     return schedules;
   }
@@ -332,20 +341,32 @@ export class QueueReader {
     return this.#read(head, viewer);
   }
 
+  /** See `successor` in the message GetMessageResponse. */
+  successor(queue: Key, id: string): api.QueueMessage | undefined {
+    const index = this.#index.heads.queue(queue);
+    const rerun = index?.find(id)?.hasCancel ? index.rerunOf(id) : undefined;
+    return rerun && this.#read(rerun);
+  }
+
   /** The number of the last enqueued message with this id; 0 if the queue has none. */
   newestNumber(queue: Key, id: string): number {
     const index = this.#index.heads.queue(queue);
     return (index?.rerunOf(id) ?? index?.find(id))?.number ?? 0;
   }
 
-  /** The first message with this id and a number from `since` on, even if only its id is kept. */
+  /**
+   * The first message with this id and a number from `since` on, even if only its id is kept. It
+   * skips a cancelled message, which can have no result.
+   */
   messageSince(
     queue: Key,
     { id, since }: { id: string; since: number },
   ): NumberedMessage | undefined {
     const index = this.#index.heads.queue(queue);
     const head = [index?.find(id), index?.rerunOf(id)]
-      .find((head) => head !== undefined && head.number >= since);
+      .find((head) =>
+        head !== undefined && head.number >= since && !isCancelled(head)
+      );
     return head && { number: head.number, message: this.#read(head) };
   }
 
@@ -364,7 +385,8 @@ export class QueueReader {
   /**
    * The messages that the listener with this lease holds, and whose `delivery` is above `after`,
    * the oldest delivery first. Together they take at most `bytesMax` in a response, unless the
-   * first message alone is larger.
+   * first message alone is larger. `cancelled` has the deliveries of all cancelled messages that
+   * the listener holds, whatever `after` is.
    */
   deliveries(
     queue: Key,
@@ -373,6 +395,7 @@ export class QueueReader {
   ): {
     messages: api.QueueMessage[];
     origins: api.MessageOrigin[];
+    cancelled: number[];
     hasMore: boolean;
     rateLimit: api.RateLimit | null;
   } {
@@ -380,7 +403,9 @@ export class QueueReader {
       this.#index.heads.queue(queue)?.listeners.heldBy(listenerOf(lease)) ??
         [];
     const heads: Head[] = [];
+    const cancelled: number[] = [];
     for (const head of held) {
+      if (isCancelled(head)) cancelled.push(head.delivery);
       // With `hasSucceeded`, the job is completed, and is only held while its code still runs.
       if (head.delivery > after && !head.hasSucceeded) heads.push(head);
     }
@@ -404,7 +429,7 @@ export class QueueReader {
     const hasMore = messages.length < heads.length;
     // For a declaration, each message's origin has the rate limit of the message's tenant instead.
     const rateLimit = origins.length > 0 ? null : settings.rateLimit;
-    return { messages, origins, hasMore, rateLimit };
+    return { messages, origins, cancelled, hasMore, rateLimit };
   }
 
   #originOf({ queue }: Head, declared: api.QueueSettings): api.MessageOrigin {

@@ -16,8 +16,9 @@ import type { Key } from "../range.ts";
  */
 export const TOPIC = {
   /**
-   * A listener has got messages, or its stream must report whether a higher capacity would bring
-   * the listener more messages (`capacities.ts`). `holder` is its name: see `listenerOf`.
+   * A listener has got messages, one of its messages is cancelled, or its stream must report
+   * whether a higher capacity would bring the listener more messages (`capacities.ts`). `holder` is
+   * its name: see `listenerOf`.
    */
   delivered: (queue: Key, holder: string): string => `${queue}\0l${holder}`,
 } as const;

@@ -8,6 +8,7 @@
 
 import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
+import { isCancelled } from "./head.ts";
 import { MESSAGE_OVERHEAD_BYTES } from "./keys.ts";
 import type { Head, MessageIndex } from "./message_index.ts";
 
@@ -48,6 +49,7 @@ export function readMessage(
     traceParent: body?.traceParent,
     timeoutMs: head.timeoutMs || undefined,
     deliveredAtMs: wasDelivered ? head.deliveredAtMs : undefined,
+    isCancelled: isCancelled(head) || undefined,
   };
 }
 

@@ -90,6 +90,9 @@ function problemOfHead(head: MessageHead): string | null {
   if (head.hasSucceeded && state !== "running") {
     return "a final result, but isn't running";
   }
+  if (head.hasCancel && state !== "running") {
+    return "the mark of a cancel, but isn't running";
+  }
   if (head.isResultOnly && (state !== "completed" || head.keptUntilMs === 0)) {
     return "only a result, but isn't kept";
   }

@@ -48,7 +48,7 @@ const WRONG_USAGE: Readonly<Record<string, RegExp>> = {
   "queue drop mail": /queue drop takes NAME and ID/,
   "queue drop mail 1 --all": /queue drop takes NAME and ID/,
   "queue cancel mail --all":
-    /all waiting messages of the queue mail.*Add --yes/,
+    /all unfinished messages of the queue mail.*Add --yes/,
   "queue drop mail --all --all-tenants": /in all tenants.*Add --yes/,
   "compact": /the history.*Add --yes/,
   "reclaim --prefix logs/": /these keys and the history.*Add --yes/,

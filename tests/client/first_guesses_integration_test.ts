@@ -159,7 +159,7 @@ clientSteps("first guesses", {
     assertEquals((await kv.get("n"))?.text(), "2");
   },
 
-  async "cancel spares a running job, but removes it before its retry"(kv) {
+  async "cancel also takes a running job, which then gets no retry"(kv) {
     const queue = kv.queue("exports");
     await queue.enqueue("", { id: "one", backoffMs: [600_000] });
     const whileRunning = Promise.withResolvers<number>();
@@ -167,12 +167,11 @@ clientSteps("first guesses", {
       whileRunning.resolve(await queue.cancel("one"));
       throw new Error("Failed");
     }, { onError() {} });
-    assertEquals(await whileRunning.promise, 0);
+    assertEquals(await whileRunning.promise, 1);
     await eventually(
-      "the wait for the retry",
-      async () => (await queue.status()).delayed === 1,
+      "the end of the job",
+      async () => await queue.get("one") === null,
     );
-    assertEquals(await queue.cancel("one"), 1);
   },
 
   "ready() resolves when the indexes are built": inEachKind(async (kv) => {

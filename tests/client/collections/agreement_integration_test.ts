@@ -191,7 +191,7 @@ clientSteps("stale indexes", {
   ) {
     const lower = countedUpgrade(), indexes = { email: UNIQUE.email };
     const dropNull = ({ email }: { email: string | null }) =>
-      email === null ? {} : { email };
+      email === null ? { email: undefined } : { email };
     const fail = () => Promise.reject(new Error("no connection"));
     const Filled = z.object({ email: z.string().default("ann") });
     const stories = [

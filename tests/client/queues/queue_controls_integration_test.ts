@@ -194,7 +194,7 @@ clientSteps("queue controls", {
     assertEquals(values, ["1", "3"]);
   },
 
-  "prefetched messages can't be cancelled, and go back at a stop": async (
+  "prefetched messages count as running, and go back at a stop": async (
     kv,
   ) => {
     const queue = kv.queue("prefetch");
@@ -209,16 +209,15 @@ clientSteps("queue controls", {
     );
     await started.promise;
     const [{ prefetch, running } = {}] = await queue.listeners();
-    const cancelled = [await queue.cancel("c"), await queue.cancel("d")];
     const stopped = listener.stop();
     release.resolve();
     await stopped;
-    assertEquals([prefetch, running, cancelled], [2, 3, [0, 1]]);
+    assertEquals([prefetch, running], [2, 3]);
     const ready = Array.fromAsync(
       queue.messages("ready"),
       ({ id, attempt }) => `${id}${attempt}`,
     );
-    assertEquals(await ready, ["b1", "c1"]);
+    assertEquals(await ready, ["b1", "c1", "d1"]);
   },
 
   "a promoted retry runs now, before the later jobs with its key": async (

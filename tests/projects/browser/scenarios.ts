@@ -964,7 +964,7 @@ const SCENARIOS: Scenarios = {
     await tab.follow("Next page");
     await tab.see("number 21");
     assertEquals(
-      await tab.act("Cancel all ready, blocked and delayed messages", "Remove"),
+      await tab.act("Cancel all waiting and running messages", "Remove"),
       "dkv queue cancel mail --all --yes --database default",
     );
     assertEquals((await mail.status()).ready, 0);

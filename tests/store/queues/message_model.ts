@@ -23,6 +23,8 @@ export interface Message {
   state: api.QueueMessageState | "idOnly";
   /** True while it is blocked behind the running message with its id. */
   isRerun: boolean;
+  /** True if it was cancelled while it ran. */
+  isCancelled?: boolean;
   /** For a dead or completed message: when it ended. */
   dueMs: number;
   /** Its turn among the messages of its ordering key. */
@@ -57,6 +59,7 @@ export interface Delivery {
 export interface Situation {
   readonly nowMs: number;
   readonly isFull: boolean;
+  readonly cancelsEveryState: boolean;
   readonly clusterVersion: number;
   readonly settings: api.QueueSettings;
   /** True if the store shows a completed message with this id after the entry. */
@@ -198,7 +201,8 @@ export class MessageModel {
     if (!this.#isIdTaken(message)) this.#delete(message);
   }
 
-  #isIdTaken({ state, keepIdMs, dueMs }: Message): boolean {
+  #isIdTaken({ state, keepIdMs, dueMs, isCancelled }: Message): boolean {
+    if (isCancelled) return false;
     if (state !== "completed" && state !== "idOnly") return true;
     if (keepIdMs === null) return state === "completed";
     return keepIdMs > 0 && dueMs + keepIdMs > this.#situation.nowMs;
@@ -215,6 +219,7 @@ export class MessageModel {
       situation.count("duplicate");
       return false;
     }
+    if (old?.isCancelled) situation.count("id of a cancelled job");
     if (old && request.rerun) situation.count(`rerun when ${old.state}`);
     this.totals.enqueuedTotal++;
     const message = this.#newMessage(request, id);
@@ -270,6 +275,18 @@ export class MessageModel {
     const named = this.find(id, { isRerun: true }) ?? this.find(id);
     if (action === "clear") return this.#clear(named);
     if (action === "promote") return this.#promote(named);
+    if (action === "cancel" && this.#situation.cancelsEveryState) {
+      const cancelled = id === ""
+        ? [...WAITING, "running" as const].flatMap((state) =>
+          this.inState(state)
+        )
+        : [named, this.find(id)].filter((message) => !!message);
+      const count =
+        [...new Set(cancelled)].slice(0, 256).filter((message) =>
+          this.#cancel(message)
+        ).length;
+      return id === "" ? count : Math.min(count, 1);
+    }
     const chosen = (action === "cancel" ? WAITING : ["dead"] as const)
       .flatMap((state) => this.inState(state))
       .filter((message) => id === "" || message === named)
@@ -284,6 +301,16 @@ export class MessageModel {
       this.#unblock(message.orderingKey);
     }
     return chosen.length;
+  }
+
+  /** Returns false if the message had already ended, or was cancelled. */
+  #cancel(message: Message): boolean {
+    const { state, isCancelled } = message;
+    this.#situation.count(`cancel when ${state}`);
+    if (state === "running") message.isCancelled = true;
+    else if (state === "completed") message.keepIdMs = 0;
+    else this.#clear(message);
+    return !isCancelled && state !== "completed" && state !== "idOnly";
   }
 
   /**
@@ -363,7 +390,7 @@ export class MessageModel {
 
   complete(message: Message, result: Uint8Array | undefined): void {
     const { nowMs, settings: { keep } } = this.#situation;
-    this.totals.completedTotal++;
+    if (!message.isCancelled) this.totals.completedTotal++;
     if (this.#giveWay(message)) return;
     message.state = "completed";
     message.turn = ++this.#turns;
@@ -385,7 +412,7 @@ export class MessageModel {
   fail(message: Message, request: Partial<api.FinishRequest>): void {
     const { giveUp, retryAfterMs, errors } = request;
     const { nowMs, isFull } = this.#situation;
-    this.totals.failedTotal++;
+    if (!message.isCancelled) this.totals.failedTotal++;
     if (this.#giveWay(message)) return;
     const length = errors?.[0]?.message.length ?? 0;
     message.errorLength = isFull ? Math.min(length, 160) : length;
@@ -421,10 +448,16 @@ export class MessageModel {
     this.#unblock(message.orderingKey);
   }
 
-  /** Replaces a message whose delivery has ended by its rerun. False if it has none. */
+  /**
+   * Replaces a message whose delivery has ended by its rerun, or removes it if it is cancelled.
+   * False if the message stays.
+   */
   #giveWay(message: Message): boolean {
     const rerun = this.find(message.id, { isRerun: true });
-    if (rerun === undefined) return false;
+    if (message.isCancelled) this.#situation.count("ended after its cancel");
+    if (rerun === undefined) {
+      return !!message.isCancelled && this.#clear(message) > 0;
+    }
     this.#situation.count("succeeded");
     this.#delete(message);
     rerun.isRerun = false;

@@ -44,6 +44,7 @@ function describe({ head, body }: Omit<MessageRow, "note">): string {
     head.id,
     head.state === "running" ? "ready" : head.state,
     head.isRerun,
+    head.hasCancel,
     head.turn,
     head.arrival,
     head.dueAtMs,

@@ -103,6 +103,7 @@ export class QueueModel {
   readonly #situation = {
     nowMs: 0,
     isFull: false as boolean,
+    cancelsEveryState: false as boolean,
     clusterVersion: 0,
     settings: NO_SETTINGS,
     isKept: (id: string): boolean =>
@@ -133,6 +134,7 @@ export class QueueModel {
     const { timeMs, wallTimeMs: nowMs, clusterVersion } = this.store;
     const isFull = entry.batch?.isFull ?? false;
     Object.assign(this.#situation, { nowMs, isFull, clusterVersion });
+    this.#situation.cancelsEveryState = entry.batch?.cancelsEveryState ?? false;
     const isExpiryPaused = entry.batch?.isExpiryPaused ?? false;
     const times = { lastTimeMs, timeMs, isExpiryPaused };
     this.#endLeases(leasesEndedByEntry(this.#leases, times));
@@ -239,6 +241,14 @@ export class QueueModel {
       assertEquals(outcome(result), "MESSAGE_NOT_HELD");
       return this.#situation.count("not held");
     }
+    const usesCancelled = operations.some((operation) =>
+      (operation.type === "finish" || operation.type === "report") &&
+      this.#held(operation)!.isCancelled
+    );
+    if (usesCancelled && operations.some(({ type }) => type !== "finish")) {
+      assertEquals(outcome(result), "MESSAGE_NOT_HELD");
+      return this.#situation.count("commit of a cancelled job");
+    }
     const needsRoom = operations.some((operation) =>
       (operation.type === "changeMessages" &&
         operation.action === "runSchedule") ||
@@ -298,8 +308,10 @@ export class QueueModel {
       this.#situation.count("given back");
       return this.#takeBack(message);
     }
-    this.#situation.count(COMPLETED);
-    this.#handOut.completed(message);
+    if (!message.isCancelled) {
+      this.#situation.count(COMPLETED);
+      this.#handOut.completed(message);
+    }
     this.#messages.complete(message, request.result);
   }
 
@@ -437,6 +449,7 @@ export class QueueModel {
       const actual = messagesIn(this.store, state).map((message, at) =>
         describe({
           ...message,
+          isCancelled: message.isCancelled ?? false,
           attempts: message.attempt - 1,
           dueMs: message.dueAtMs,
           timeoutMs: message.timeoutMs ?? 0,
@@ -510,6 +523,7 @@ type Visible = Pick<
   | "errorLength"
   | "progress"
   | "result"
+  | "isCancelled"
 >;
 
 /** One line for each message is quicker to compare than objects, and shows differences better. */
@@ -518,7 +532,8 @@ function describe(message: Visible): string {
   const data = [message.value, message.progress, message.result]
     .map((bytes) => `${bytes?.length}x${bytes?.[0]}`);
   return `${id}: attempts ${attempts}, priority ${priority}, key ${orderingKey}, due ${dueMs}, ` +
-    `timeout ${timeoutMs}, error ${message.errorLength}, value, progress and result ${data}`;
+    `timeout ${timeoutMs}, error ${message.errorLength}, value, progress and result ${data}` +
+    (message.isCancelled ? ", cancelled" : "");
 }
 
 /** Compares settings, in which a field may be absent or undefined. */

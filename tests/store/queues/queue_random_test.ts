@@ -19,6 +19,14 @@ const COVERED = [
   ...["promoted when delayed", "promoted when blocked"],
   ...["kept", "result kept", "aged", "trimmed"],
   ...["ready", "running", "dead", "completed"].map((at) => `rerun when ${at}`),
+  ...["ready", "running", "dead", "completed", "idOnly"].map((at) =>
+    `cancel when ${at}`
+  ),
+  ...[
+    "id of a cancelled job",
+    "commit of a cancelled job",
+    "ended after its cancel",
+  ],
   ...["succeeded", "occurred", "overdue", "run now", "restored"],
   ...["refused for keys", "refused for bytes", "in margin", "beyond margin"],
   ...["held after election", "enqueue command", "lost twice, but no suspect"],
@@ -30,7 +38,7 @@ function run(seed: number, newRows: () => Rows): Iterable<string> {
   // The runs have the new cluster version from the start, from halfway, or never.
   const raisedAtStep = [1, ENTRIES / 2, Infinity][seed % 3];
   for (let step = 1; step <= ENTRIES; step++) {
-    if (step === raisedAtStep) run.clusterVersion = 14;
+    if (step === raisedAtStep) run.clusterVersion = 17;
     try {
       run.step();
     } catch (cause) {

@@ -8,6 +8,7 @@
 
 import { assertEquals } from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
+import { hasVersion17 } from "../../../base/version.ts";
 import type { RestoreStep } from "../../../proto/generated/entry.ts";
 import { type AppliedEntry, EMPTY_STATE, type Store } from "../../../store.ts";
 import { ANONYMOUS } from "../../../store/users/caller.ts";
@@ -145,6 +146,7 @@ export class QueueRun {
       wallTimeMs: this.#wallTimeMs,
       isFull: this.#isDiskFull || this.#admission.isUsedUp,
       clusterVersion: this.clusterVersion,
+      cancelsEveryState: hasVersion17(this),
       commands,
     };
     return { index: store.appliedIndex + 1, term: this.#term, batch };

@@ -171,7 +171,11 @@ export class QueueWorker {
     const action = random.pick(["cancel", "drop", "retry"] as const);
     return random.chance(action === "cancel" ? 100 : 500)
       ? { ...change, action, id: "", allThrough: 2 ** 50 }
-      : { ...change, action, id: random.pick(IDS) };
+      : {
+        ...change,
+        action,
+        id: random.pick([...IDS, ...this.#seen.map(({ id }) => id)]),
+      };
   }
 
   /** Changes some settings. Pauses and rate limits are seldom, or few jobs would run. */

@@ -464,6 +464,7 @@ Deno.test("restore: refuses a message that the queues couldn't handle, and loads
     rowOf({ turn: 2 ** 52 }),
     rowOf({ isRerun: true }),
     rowOf({ hasSucceeded: true }),
+    rowOf({ hasCancel: true }),
     rowOf({ state: "blocked" }),
     rowOf({}, { head: null }),
     rowOf({}, { body: bytes("") }),
@@ -484,7 +485,8 @@ Deno.test("restore: refuses a message that the queues couldn't handle, and loads
   }
   // The valid messages have the same number in the backup. A job that has succeeded is completed.
   const succeeded = rowOf({ id: "c", state: "running", hasSucceeded: true });
-  const messages = [rowOf({}), succeeded];
+  const cancelled = rowOf({ id: "d", state: "running", hasCancel: true });
+  const messages = [rowOf({}), succeeded, cancelled];
   assertEquals(apply({ ...LOAD, block: 1, messages }), "ok");
   assertEquals(apply({ ...COMMIT, blocks: 2 }), "ok");
   assertEquals(rows.messages.heads(0, 9).map(({ id }) => id), ["a", "b"]);

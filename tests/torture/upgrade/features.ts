@@ -29,7 +29,24 @@ interface Rule {
   readonly outcomes: Record<Release, string>;
 }
 
-const RULES: Record<string, Rule> = {};
+const RULES: Record<string, Rule> = {
+  "a commit of a job that was cancelled while it ran": {
+    async write(kv) {
+      const queue = kv.queue(crypto.randomUUID());
+      const commit = Promise.withResolvers<unknown>();
+      await queue.enqueue("");
+      await using _ = await queue.listen(async ({ id }, { atomic }) => {
+        await queue.cancel(id);
+        await atomic().put("job/done", id).complete().commit().then(
+          commit.resolve,
+          commit.reject,
+        );
+      });
+      await commit.promise;
+    },
+    outcomes: { old: "stored", new: "MESSAGE_NOT_HELD" },
+  },
+};
 
 /** Fails unless the cluster was created by the release that directly precedes this checkout. */
 export async function checkLastRelease({ cluster }: Site): Promise<void> {

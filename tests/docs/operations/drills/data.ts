@@ -175,7 +175,7 @@ const QUEUES: Drill[] = [
   {
     line: queue("cancel mail --all --yes"),
     before: MAIL,
-    again: /has no waiting messages/,
+    again: /has no unfinished messages/,
     after: mailShows(/ 0 ready.* 1 dead/),
   },
   {
