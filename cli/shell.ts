@@ -173,7 +173,7 @@ async function keysStarting(cli: Invocation, prefix: string) {
   const client = await connect(cli);
   const list = (limit: number, reverse: boolean) =>
     Array.fromAsync(
-      client.list({ prefix, limit, reverse, keysOnly: true }),
+      client.list({ prefix, partial: true, limit, reverse, keysOnly: true }),
       ({ key }) => key,
     );
   const keys = new Set([

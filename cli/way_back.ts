@@ -98,7 +98,7 @@ export function revertFlags(
   { keys, database = databaseOf(cli) ?? "default", at, until }: Reverting,
 ): string {
   const { endpoints, user, certs } = cli.connecting(IDENTITY_FLAGS);
-  return flagsText({
+  return (keys.partial ? "--partial " : "") + flagsText({
     prefix: keys.prefix,
     ...Object.fromEntries(BOUNDS.map((name) => [name, keys[name]])),
     database,

@@ -33,6 +33,8 @@ import {
   checkKeyWrite,
   noteKeyRead,
 } from "./transactions/running_functions.ts";
+import type { PartialOption } from "./calls/keys.ts";
+import { checkSeparator } from "./calls/separator.ts";
 import type { Requests } from "./keys/requests.ts";
 import type { Endpoints } from "./transport/endpoints.ts";
 
@@ -191,10 +193,12 @@ export class Admin extends ClusterAdmin {
     checkOptions(options, {
       ...CALL_OPTIONS,
       prefix: "bytes",
+      partial: "boolean",
       search: "bytes",
       start: "bytes",
       allowStale: "boolean",
     });
+    checkSeparator(options);
     noteKeyRead(this.#requests);
     return browseShards(this.#requests, options);
   }
@@ -208,9 +212,14 @@ export class Admin extends ClusterAdmin {
    * @throws {DkvError} PERMISSION_DENIED unless the user may read the prefix.
    */
   async locks(
-    options: CallOptions & { readonly prefix?: Key } = {},
+    options: CallOptions & PartialOption & { readonly prefix?: Key } = {},
   ): Promise<{ locks: LockQueue[]; isComplete: boolean }> {
-    checkOptions(options, { ...CALL_OPTIONS, prefix: "bytes" });
+    checkOptions(options, {
+      ...CALL_OPTIONS,
+      prefix: "bytes",
+      partial: "boolean",
+    });
+    checkSeparator(options);
     const { prefix = "" } = options;
     const lists = await this.#requests.across(
       toRange({ prefix }),

@@ -327,6 +327,7 @@ function databaseOf(options: DatabaseOption): string {
  */
 function scopeOf(keys: Keys, options: DatabaseOption) {
   checkOptions(keys, KEYS);
-  checkTarget(keys);
+  // A grant has a rule of its own, and a revocation only names an earlier grant.
+  checkTarget({ ...keys, partial: true });
   return { range: toRange(keys), database: databaseOf(options) };
 }

@@ -28,7 +28,7 @@ import {
 } from "../flags.ts";
 import { formsOf, type Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
-import { prefixOf } from "../selection.ts";
+import { PARTIAL_FLAG, prefixOf } from "../selection.ts";
 import {
   bold,
   dim,
@@ -280,7 +280,7 @@ export const locks = command({
     "Also prints the leaders and candidates of elections, and the locks of etcd's clients. To end a lock, revoke its lease, which --json prints. The exit code is 1 if no lock is held.",
   ],
   examples: ["dkv lock jobs/nightly -- dkv locks jobs/"],
-  flags: DATABASE_FLAGS,
+  flags: { ...PARTIAL_FLAG, ...DATABASE_FLAGS },
   async run(cli) {
     const prefix = prefixOf(cli);
     await using client = await connect(cli);

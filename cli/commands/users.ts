@@ -26,7 +26,14 @@ import {
   formsOf,
   type Invocation,
 } from "../invocation.ts";
-import { BOUNDS, keyOf, KEYS_FLAGS, keysBelow, rangeOf } from "../selection.ts";
+import {
+  ANY_TEXT,
+  BOUNDS,
+  keyOf,
+  KEYS_FLAGS,
+  keysBelow,
+  rangeOf,
+} from "../selection.ts";
 import { note, shellWord, table } from "../terminal.ts";
 
 type Action<F extends Flags> = (
@@ -55,9 +62,12 @@ function withUsers<F extends Flags>(flags: F, actions: Actions<Action<F>>) {
 
 // ------------------------------------------------------------------ roles
 
+// A grant takes no partial prefix, and a revocation only names an earlier grant.
+const { partial: _, ...GRANTED_KEYS_FLAGS } = KEYS_FLAGS;
+
 const ROLE_FLAGS = {
   key: text("KEY", "a single key"),
-  ...KEYS_FLAGS,
+  ...GRANTED_KEYS_FLAGS,
   database: text("NAME", "grant, revoke: the database with the keys"),
   replace: toggle("grant: take away the other rights for the same keys"),
   ...CLIENT_FLAGS,
@@ -139,7 +149,7 @@ function keysOf(cli: Invocation<typeof ROLE_FLAGS>): Keys {
     key === undefined
       ? undefined
       : { range: { gte: keyOf(key), lte: keyOf(key) } },
-    prefix === undefined ? undefined : keysBelow(prefix),
+    prefix === undefined ? undefined : keysBelow(prefix, ANY_TEXT),
     rangeOf(cli),
   ].filter((selected) => selected !== undefined);
   if (keys !== undefined && others.length === 0) return keys;

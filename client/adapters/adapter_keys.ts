@@ -9,12 +9,13 @@
 
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { toBase64Url } from "../../base/encoding/base64.ts";
-import { toBytes } from "../calls/keys.ts";
+import { type PartialOption, toBytes } from "../calls/keys.ts";
+import { checkSeparator } from "../calls/separator.ts";
 import type { Keyspace } from "../client.ts";
 import { requestsOf } from "../key_reader.ts";
 
 /** Where an adapter keeps its data. */
-export interface AdapterOptions {
+export interface AdapterOptions extends PartialOption {
   /**
    * A client, or the promise that `connect` returns. If that promise rejects, later calls of the
    * adapter try to connect again. The adapter never closes the client.
@@ -36,11 +37,11 @@ export interface AdapterOptions {
  * Their libraries can't pass a `tx` either, so the function of a transaction may call them.
  *
  * @throws {TypeError} without a client, or for an empty prefix, with which `clear` would delete
- *   everything.
+ *   everything; for a prefix without a separator, unless it has `partial`.
  */
 export function keysOf(
   client: AdapterOptions["client"],
-  prefix: string,
+  { prefix, partial }: { prefix: string } & PartialOption,
 ): () => Promise<Keyspace> {
   if (typeof client !== "object" || client === null) {
     throw new TypeError(
@@ -50,12 +51,12 @@ export function keysOf(
   if (typeof prefix !== "string" || prefix === "") {
     throw new TypeError("prefix must be a string that isn't empty");
   }
+  checkSeparator({ prefix, partial });
   let connectAgain: (() => Promise<Keyspace>) | undefined;
   const open = () => {
     const opened = Promise.resolve(connectAgain?.() ?? client)
       .then((keyspace) =>
-        // With `partial`, the prefix needn't end in `/` or `:`.
-        keyspace.prefix(prefix, { partial: true }).withFixedTimeout()
+        keyspace.prefix(prefix, { partial }).withFixedTimeout()
           .standingAlone()
       );
     // The calls that are waiting get the error, and the next call opens the keys again. An error of
@@ -72,7 +73,7 @@ export function keysOf(
 
 /** @throws {TypeError} for an unknown option, such as one that only the adapter for Redis has. */
 export function checkNames(options: object, ...more: string[]): void {
-  const names = ["prefix", ...more];
+  const names = ["prefix", "partial", ...more];
   const unknown = Object.keys(options).find((name) => !names.includes(name));
   if (unknown === undefined) return;
   throw new TypeError(`Unknown option ${unknown}. Known: ${names.join(", ")}`);

@@ -92,7 +92,10 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
   checkNames(options, "client", "transactionTimeoutMs");
   const { transactionTimeoutMs: timeoutMs = 30_000 } = options;
   checkDuration("transactionTimeoutMs", timeoutMs);
-  const keys = keysOf(options.client, options.prefix ?? "auth/");
+  const keys = keysOf(options.client, {
+    ...options,
+    prefix: options.prefix ?? "auth/",
+  });
   return (authOptions) => {
     const models = getAuthTables(authOptions);
     const { generateId: ids, defaultFindManyLimit = 100 } =
@@ -161,7 +164,10 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
  */
 export function dkvSecondaryStorage(options: AdapterOptions): SecondaryStorage {
   checkNames(options, "client");
-  const keys = keysOf(options.client, options.prefix ?? "auth:");
+  const keys = keysOf(options.client, {
+    ...options,
+    prefix: options.prefix ?? "auth:",
+  });
   // The key of a rate limit has the path of the request, which may be of any length.
   const locate = async (name: string) => {
     const own = await keys();

@@ -38,7 +38,7 @@ export class DkvRateLimitStore {
     checkNames(options, "client");
     const { client, prefix = "rl:" } = options;
     this.prefix = prefix;
-    this.#keys = keysOf(client, prefix);
+    this.#keys = keysOf(client, { ...options, prefix });
   }
 
   /** The limiter calls this with its options. */

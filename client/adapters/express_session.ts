@@ -50,7 +50,7 @@ export class DkvSessionStore extends Store {
     checkNames(options, "client", "ttlMs");
     const { client, prefix = "sess:", ttlMs = TTL_MS } = options;
     checkDuration("ttlMs", ttlMs);
-    this.#keys = keysOf(client, prefix);
+    this.#keys = keysOf(client, { ...options, prefix });
     this.#ttlMs = ttlMs;
   }
 

@@ -37,7 +37,7 @@ export class KeyvDkv extends EventEmitter {
     super();
     checkNames(options, "client");
     const { client, prefix = "keyv:" } = options;
-    this.#keyspace = keysOf(client, prefix);
+    this.#keyspace = keysOf(client, { ...options, prefix });
   }
 
   /**

@@ -31,7 +31,7 @@ export type RateLimiterDkvOptions =
     ConstructorParameters<typeof RateLimiterStoreAbstract>[0],
     "storeClient" | "storeType" | "dbName" | "tableName" | "tableCreated"
   >
-  & Pick<AdapterOptions, "prefix">
+  & Pick<AdapterOptions, "prefix" | "partial">
   & {
     readonly storeClient: AdapterOptions["client"];
     /**
@@ -66,7 +66,10 @@ export class RateLimiterDkv extends Base {
     super(options);
     checkNames(options, "rejectIfRedisNotReady", ...OPTIONS);
     this.#rejectsIfNotReady = Boolean(options.rejectIfRedisNotReady);
-    this.#keys = keysOf(options.storeClient, options.prefix ?? "rlf:");
+    this.#keys = keysOf(options.storeClient, {
+      ...options,
+      prefix: options.prefix ?? "rlf:",
+    });
   }
 
   /** @internal */

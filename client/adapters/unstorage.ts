@@ -53,7 +53,10 @@ export interface Driver {
 export function dkvDriver(options: DriverOptions): Driver {
   checkNames(options, "client", "ttl");
   checkDuration("ttl", options.ttl);
-  const keys = keysOf(options.client, options.prefix ?? "unstorage:");
+  const keys = keysOf(options.client, {
+    ...options,
+    prefix: options.prefix ?? "unstorage:",
+  });
   const watches = new Set<Watch>();
   const unwatch = async (watch: Watch) => {
     watches.delete(watch);
@@ -93,7 +96,9 @@ export function dkvDriver(options: DriverOptions): Driver {
 
 async function keysBelow(keys: Keyspace, prefix: string): Promise<string[]> {
   const found = [];
-  for await (const { key } of keys.list({ prefix, keysOnly: true })) {
+  for await (
+    const { key } of keys.list({ prefix, partial: true, keysOnly: true })
+  ) {
     found.push(key);
   }
   return found;

@@ -14,12 +14,17 @@ import {
   type TreeNode,
 } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../calls/arguments.ts";
-import { type Key, toBytes, toRange } from "../calls/keys.ts";
+import {
+  type Key,
+  type PartialOption,
+  toBytes,
+  toRange,
+} from "../calls/keys.ts";
 import type { Requests } from "../keys/requests.ts";
 import { ShardWalk } from "../databases/shard_walk.ts";
 
 /** Options of {@linkcode Admin.browse}. The timeout applies to each call to a node. */
-export interface BrowseOptions extends CallOptions {
+export interface BrowseOptions extends CallOptions, PartialOption {
   /** The folder. Default: the top level. */
   readonly prefix?: Key | undefined;
   /** Return no folders, but the keys at any depth that contain this text. */

@@ -48,7 +48,7 @@ const OUTPUT: Readonly<Record<string, RegExp>> = {
     /^(.*\n)*greeting\n(.*\n)*logo\n(.*\n)*temperature\n(.*\n)*today\n/,
   "dkv watch --prefix gre --revision 1 --limit 1":
     /^\d+\tput\tgreeting\thello\n$/,
-  "dkv count gre": /^1\n$/,
+  "dkv count gre --partial": /^1\n$/,
   "dkv incr visits": /^1\n$/,
   "dkv lease ttl $id --keys": /^\d+ ms of 60000 ms left\nworkers\/7\n$/,
   "dkv lock jobs/nightly -- dkv locks jobs/": /^jobs\/nightly\s+holds/,
@@ -169,7 +169,7 @@ async function interruptLock(cluster: TestCluster): Promise<void> {
   const { code, screen } = await terminal.end();
   assertMatch(screen, /^ready\n(\^C)?interrupts: 1\n$/);
   assertEquals(code, 7);
-  assertEquals((await runOn(cluster, "locks", "jobs/b")).code, 1);
+  assertEquals((await runOn(cluster, "locks", "jobs/b", "--partial")).code, 1);
 }
 
 /** `dkv node` stops in order after Ctrl-C. */

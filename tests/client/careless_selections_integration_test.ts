@@ -3,6 +3,7 @@
 import {
   assert,
   assertEquals,
+  assertLess,
   assertMatch,
   assertRejects,
   assertStringIncludes,
@@ -115,15 +116,43 @@ clientSteps("careless selections", {
     }
   },
 
-  async "other prefixes need no separator"(kv) {
+  async "only list and watch take any prefix"(kv, cluster) {
+    const dkv = new CommandLine(cluster);
+    const { revision } = await kv.put("anna/order", "1");
+    const lines = [
+      "count ann",
+      "count --prefix ann --filter a=1",
+      "export ann",
+      "browse ann",
+      "locks ann",
+      `diff --prefix ann --revision ${revision - 1}`,
+      `revert --deleted --prefix ann --revision ${revision}`,
+      "index list --prefix ann",
+      "index create owner --prefix ann",
+      "queue --prefix ann",
+    ];
+    for (const line of lines) {
+      await dkv.exits(line, 2, /ann\/.*--partial/);
+      assertLess((await dkv.run(`${line} --partial`)).code, 2, line);
+    }
+    await dkv.exits("txn --then 'list ann'", 2, /--partial/);
+    await dkv.exits("import - --old-prefix ann --prefix bob/", 2, /--partial/);
+    await dkv.prints("list ann", "anna/order\t1\n");
+    await dkv.prints(
+      `watch --prefix ann --revision ${revision} --limit 1`,
+      /anna/,
+    );
+  },
+
+  async "bytes need no separator, and neither does a partial prefix"(kv) {
     const { revision: since } = await kv.put("log/2025-01-07", "old");
     for (const prefix of ["cart:", Uint8Array.of(1)]) {
       assertEquals((await kv.deleteRange({ prefix })).deleted, 0);
     }
-    assertEquals(await kv.count({ prefix: "log/2025-0" }), 1);
+    assertEquals(await kv.count({ prefix: "log/2025-0", partial: true }), 1);
     await kv.prefix("log/2025", { partial: true }).deleteRange({ prefix: "" });
     const { reverted } = await new History(kv)
-      .revert({ prefix: "log/2025", since, deletedOnly: true });
+      .revert({ prefix: "log/2025", partial: true, since, deletedOnly: true });
     assertEquals(reverted, 1);
   },
 
@@ -195,7 +224,11 @@ clientSteps("careless selections", {
       await kv.put("-o1", "new");
       await passedMoment(kv);
       const { code, err } = await dkv.run(`revert --at ${at.toJSON()} ${keys}`);
-      assertEquals([code, await kv.count({ prefix: "-o" })], [4, 1], err);
+      assertEquals(
+        [code, await kv.count({ prefix: "-o", partial: true })],
+        [4, 1],
+        err,
+      );
       await passedMoment(kv);
       await kv.put("-o2", "newer");
       const line = /dkv (revert .*--until.*)/.exec(err)![1]!;

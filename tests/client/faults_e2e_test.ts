@@ -188,7 +188,7 @@ async function hold(kv: Client, ttlMs: number): Promise<() => Promise<void>> {
 
 /** Starts counters, a watch of them, leases and locks. `check` ends the counters. */
 async function startWork(kv: Client) {
-  const watch = kv.watch({ prefix: "counter" });
+  const watch = kv.watch({ prefix: "counter", partial: true });
   await watch.started();
   const taken: Change[] = [];
   const taking = Array.fromAsync(watch, (change) => taken.push(change));

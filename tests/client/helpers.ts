@@ -156,7 +156,9 @@ export function keysOf(
   kv: Keyspace,
   keys: string | ListOptions,
 ): Promise<string[]> {
-  const options = typeof keys === "string" ? { prefix: keys } : keys;
+  const options = typeof keys === "string"
+    ? { prefix: keys, partial: true }
+    : keys;
   return Array.fromAsync(kv.list(options), ({ key }) => key);
 }
 

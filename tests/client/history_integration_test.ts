@@ -235,7 +235,7 @@ clientSteps("history", {
         await kv.deleteRange({ prefix: "many", partial: true });
         await Promise.all(keys.slice(150).map((key) => kv.put(key, "5")));
         const { reverted, recreated } = await new History(kv)
-          .revert({ prefix: "many", since, deletedOnly: true });
+          .revert({ prefix: "many", partial: true, since, deletedOnly: true });
         assertEquals(
           [reverted, recreated?.count, recreated?.keys.length],
           [150, 350, 100],

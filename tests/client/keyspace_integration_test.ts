@@ -38,7 +38,9 @@ async function forgedCursors(kv: Client): Promise<void> {
     "k-" +
     btoa(key).replaceAll("=", "").replaceAll("+", "-").replaceAll("/", "_");
   const keys = async (options: PageOptions) =>
-    (await kv.page({ prefix: "p", ...options })).entries.map(({ key }) => key);
+    (await kv.page({ prefix: "p", partial: true, ...options })).entries.map((
+      { key },
+    ) => key);
   assertEquals((await keys({ cursor: cursorOf("a") })).length, 5);
   assertEquals(await keys({ cursor: cursorOf("p4") }), []);
   assertEquals(await keys({ cursor: cursorOf("q") }), []);
@@ -485,21 +487,31 @@ clientSteps("keyspace", {
     }
 
     const pages = (options: PageOptions) => pagesOf(kv, options);
-    assertEquals(await pages({ prefix: "p", limit: 3 }), ["p1 p2 p3", "p4"]);
-    // The last page is never empty.
-    assertEquals(await pages({ prefix: "p", limit: 2 }), ["p1 p2", "p3 p4"]);
-    assertEquals(await pages({ prefix: "p", limit: 3, reverse: true }), [
-      "p4 p3 p2",
-      "p1",
+    assertEquals(await pages({ prefix: "p", partial: true, limit: 3 }), [
+      "p1 p2 p3",
+      "p4",
     ]);
+    // The last page is never empty.
+    assertEquals(await pages({ prefix: "p", partial: true, limit: 2 }), [
+      "p1 p2",
+      "p3 p4",
+    ]);
+    assertEquals(
+      await pages({ prefix: "p", partial: true, limit: 3, reverse: true }),
+      [
+        "p4 p3 p2",
+        "p1",
+      ],
+    );
     assertEquals(await pages({ range: { start: "p3" }, limit: 2 }), [
       "p3 p4",
       "q",
     ]);
-    assertEquals(await pages({ prefix: "none" }), [""]);
+    assertEquals(await pages({ prefix: "none", partial: true }), [""]);
     assertEquals(await pages({}), ["o p1 p2 p3 p4 q"]);
     const { entries } = await kv.page({
       prefix: "p",
+      partial: true,
       limit: 1,
       keysOnly: true,
     });
@@ -512,19 +524,25 @@ clientSteps("keyspace", {
       await kv.put("p0", "");
       await kv.put("p25", "");
     };
-    assertEquals(await pagesOf(kv, { prefix: "p", limit: 2 }, change), [
-      "p1 p2",
-      "p25 p3",
-      "p4",
-    ]);
+    assertEquals(
+      await pagesOf(kv, { prefix: "p", partial: true, limit: 2 }, change),
+      [
+        "p1 p2",
+        "p25 p3",
+        "p4",
+      ],
+    );
 
     await forgedCursors(kv);
     assertEquals(await kv.count(), 7);
-    assertEquals(await kv.count({ prefix: "p" }), 5);
+    assertEquals(await kv.count({ prefix: "p", partial: true }), 5);
     assertEquals(await kv.count({ range: { start: "p3" } }), 3);
     const { revision } = await kv.deleteRange({ prefix: "p", partial: true });
     assertEquals(await kv.count({ revision: revision! - 1 }), 7);
-    assertEquals(await kv.count({ prefix: "p", allowStale: true }), 0);
+    assertEquals(
+      await kv.count({ prefix: "p", partial: true, allowStale: true }),
+      0,
+    );
   },
 
   "the stack of an error contains the caller": async (kv) => {

@@ -9,9 +9,15 @@ import { clientSteps, inEachKind, passedMoment } from "../client/helpers.ts";
 /** The number of keys that the last change below `k` has deleted. */
 async function deletedLast(kv: Client): Promise<number> {
   const [history, prefix] = [new History(kv), "k"];
-  const { revision, timeMs } = (await startOfLastChange(history, { prefix }))!;
+  const { revision, timeMs } =
+    (await startOfLastChange(history, { prefix, partial: true }))!;
   const since = revision ? revision - 1 : new Date(timeMs!);
-  const diff = await history.diff({ prefix, since, deletedOnly: true });
+  const diff = await history.diff({
+    prefix,
+    partial: true,
+    since,
+    deletedOnly: true,
+  });
   return (await diff.count()).deleted;
 }
 

@@ -37,7 +37,7 @@ programTest(
     await using cluster = await TestCluster.start(ONE_NODE);
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     await kv.election("scheduler").campaign("leader");
-    void kv.watch({ prefix: "quiet" }).next().catch(() => {});
+    void kv.watch({ prefix: "quiet", partial: true }).next().catch(() => {});
     await kv.queue("idle").listen(() => {});
     kv.election("scheduler").campaign("standby").catch(() => {});
     const afterLockCalls = async (count: number) => {

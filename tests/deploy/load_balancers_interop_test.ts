@@ -69,7 +69,7 @@ async function exceedCallLimits(kv: Client): Promise<void> {
 
 async function watchAndLock(kv: Client) {
   const signal = AbortSignal.timeout(300_000);
-  const watch = kv.watch({ prefix: "counter", signal });
+  const watch = kv.watch({ prefix: "counter", partial: true, signal });
   await watch.started();
   const lock = await kv.lock("job", { ttlMs: TIMEOUT_MS });
   const waiter = kv.lock("job", { ttlMs: TIMEOUT_MS, signal });

@@ -65,7 +65,10 @@ for (const [name, { records, valueBytes, indexes }] of Object.entries(SHAPES)) {
     async (cluster, disks) => {
       await dkv(cluster, "database create shop");
       for (const field of indexes) {
-        await dkv(cluster, `index create ${field} --prefix t --database shop`);
+        await dkv(
+          cluster,
+          `index create ${field} --prefix t --partial --database shop`,
+        );
       }
       await using kv = await connect(cluster.addresses, {
         database: "shop",
@@ -91,9 +94,9 @@ for (const [name, { records, valueBytes, indexes }] of Object.entries(SHAPES)) {
         cluster,
         "del --prefix t --partial --database shop",
       );
-      assertEquals(await kv.count({ prefix: "t" }), 0);
+      assertEquals(await kv.count({ prefix: "t", partial: true }), 0);
       await dkv(cluster, wayBack);
-      assertEquals(await kv.count({ prefix: "t" }), records);
+      assertEquals(await kv.count({ prefix: "t", partial: true }), records);
 
       // With a thousand times the data, the fixed part of the rule wouldn't help.
       const { diskBytes } = await kv.status();

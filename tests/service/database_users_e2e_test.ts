@@ -190,7 +190,7 @@ clusterTest(
     // Nodes now refuse the tokens with the same error as after an hour.
     await users.disableAuth();
     await users.enableAuth();
-    assertEquals(await other.count({ prefix: "a" }), 1);
+    assertEquals(await other.count({ prefix: "a", partial: true }), 1);
     // This client first uses its token to look for a node.
     await cluster.stop("node1");
     await cluster.restart("node1");

@@ -208,7 +208,7 @@ clusterTest(
         const call of [
           () => client.put(key, "1"),
           () => client.get(key),
-          () => client.count({ prefix: key }),
+          () => client.count({ prefix: key, partial: true }),
         ]
       ) {
         assertStringIncludes(await refusalOf("WRONG_SHARD", call()), text);

@@ -76,7 +76,9 @@ for (const id of cluster.ids) {
     database: "large",
     timeoutMs: 600_000,
   });
-  for (const prefix of prefixes) assertEquals(await one.count({ prefix }), 0);
+  for (const prefix of prefixes) {
+    assertEquals(await one.count({ prefix, partial: true }), 0);
+  }
 }
 const seconds = Math.round((performance.now() - beganMs) / 1000);
 const peaks = await Promise.all(pids.map((pid) => peakBytesOf(pid)));

@@ -179,7 +179,7 @@ export class Migrations implements AsyncDisposable {
   /** Asserts that only these tenants have records, all with the number of the release. */
   async #expect(tenants: readonly string[], release: number): Promise<void> {
     const entries = await this.#retry(() =>
-      Array.fromAsync(this.#client.list({ prefix: STEM }))
+      Array.fromAsync(this.#client.list({ prefix: STEM, partial: true }))
     );
     const found = new Set(
       entries.map((entry) => `${entry.key} = ${entry.text()}`),

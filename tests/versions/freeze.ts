@@ -231,7 +231,7 @@ async function makeReplayableCalls(events: Client): Promise<void> {
 /** Calls that keep a stream open. */
 async function makeStreamingCalls(events: Client): Promise<void> {
   const kv = events.prefix("bob/");
-  await using watch = kv.watch({ prefix: "watched" });
+  await using watch = kv.watch({ prefix: "watched", partial: true });
   await watch.started();
   await kv.put("watched", "");
   await watch.next();

@@ -61,7 +61,7 @@ async function fillErasedTenants(kv: Client): Promise<void> {
   }
   const undo = history.undo({ prefix: "undone/", revision: revision! });
   await rejectsWith("TENANT_ERASED", undo);
-  const revert = history.revert({ prefix: "reverted/", since });
+  const revert = (await history.diff({ prefix: "reverted/", since })).revert();
   await rejectsWith("TENANT_ERASED", revert);
   await kv.tenants.reopen("reopened");
   await kv.put("reopened/new", "");

@@ -252,7 +252,11 @@ for (const shards of [0, 3]) {
     await using kv = await connect(cluster.addresses, { ...PATIENT, database });
     const dkv = new CommandLine(cluster, { env: { DKV_DATABASE: database } });
     if (shards > 0) {
-      await dkv.exits("index create code --prefix p", 4, /first "\/".*SHARD/);
+      await dkv.exits(
+        "index create code --prefix p --partial",
+        4,
+        /first "\/".*SHARD/,
+      );
     }
     const setting = { cluster, kv, dkv };
     await createQueryAndDrop(setting);

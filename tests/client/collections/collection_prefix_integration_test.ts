@@ -39,7 +39,12 @@ clientSteps("the prefix of a collection", {
 
   async "the records of all tenants can move to a valid prefix"(kv) {
     const { tenants } = kv;
-    const index = { prefix: "user", name: "email", unique: true };
+    const index = {
+      prefix: "user",
+      partial: true,
+      name: "email",
+      unique: true,
+    };
     await tenants.indexes.create({ ...index, fields: ["email"] });
     await kv.put("acme/user1", JSON.stringify(ann), { ttlMs: 600_000 });
     assertThrows(

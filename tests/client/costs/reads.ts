@@ -100,7 +100,8 @@ function keyCalls(owner: string): Calls<Keyspace | Tx> {
   return {
     [`${owner}.get`]: (kv) => kv.get("user/m1"),
     [`${owner}.getMany`]: (kv) => kv.getMany(["user/m1", "user/none"]),
-    [`${owner}.list of a prefix`]: (kv) => all(kv.list({ prefix: "user/m" })),
+    [`${owner}.list of a prefix`]: (kv) =>
+      all(kv.list({ prefix: "user/m", partial: true })),
     [`${owner}.list with a limit`]: (kv) => all(kv.list(MIDDLE)),
     [`${owner}.list in reverse`]: (kv) =>
       all(
@@ -139,7 +140,7 @@ const KEYS = [
     "KeyReader.count of the past": async (kv, { revision, userCount }) =>
       await kv.count({ ...USERS, revision: revision - 1 }) === userCount,
     "KeyReader.watch with the current entries": (kv) =>
-      first(kv.watch({ prefix: "user/m", withCurrent: true })),
+      first(kv.watch({ prefix: "user/m", partial: true, withCurrent: true })),
     "KeyReader.watch from long ago": (kv, { firstRevision }) =>
       first(kv.watch({ key: "leased", from: firstRevision })),
     "Watch.synced": async (kv) => {
@@ -154,7 +155,7 @@ const KEYS = [
       return await cache.get("m1");
     },
     "Keyspace.mirror": async (kv) => {
-      using mirror = await kv.mirror("user/m");
+      using mirror = await kv.mirror("user/m", { partial: true });
       return mirror.list();
     },
     "Collection.mirror": async (kv) => {
@@ -163,13 +164,14 @@ const KEYS = [
       return mirror.list();
     },
     "Collection.watch": (_, { users }) =>
-      first(users.watch({ prefix: "m", withCurrent: true })),
+      first(users.watch({ prefix: "m", partial: true, withCurrent: true })),
     "Collection.update": (_, { users }) => users.update("m2", (user) => user!),
     "Collection.migrate": (kv) =>
       kv.prefix("user/m", { partial: true }).collection("").migrate(),
     "Collection.migrate with a limit": (_, { users }) =>
       users.migrate(undefined, { limit: 3 }),
-    "Indexes.list": (kv) => kv.indexes.list({ prefix: "indexed/m" }),
+    "Indexes.list": (kv) =>
+      kv.indexes.list({ prefix: "indexed/m", partial: true }),
   }),
 ];
 
@@ -408,14 +410,16 @@ const CLUSTER = reads(({ client }) => client, {
     (await databases.list()).databases.length,
   "Users.list": (client) => new Users(client).list("m1"),
   "Admin.browse": async (client) =>
-    (await first(new Admin(client).browse({ prefix: "ap" })))?.nodes.length,
+    (await first(new Admin(client).browse({ prefix: "ap", partial: true })))
+      ?.nodes.length,
   "Admin.browse with a search": {
     run: (client) =>
       all(new Admin(client).browse({ prefix: "app/user/", search: "m3" })),
     grows: ["visits"],
   },
   "Admin.locks": {
-    run: (client) => new Admin(client).locks({ prefix: "app/calm" }),
+    run: (client) =>
+      new Admin(client).locks({ prefix: "app/calm", partial: true }),
     grows: ["visits"],
   },
 });

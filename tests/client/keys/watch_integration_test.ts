@@ -79,7 +79,7 @@ clientSteps("watch", {
           [{ prefix: "" }, ["a", "b", "c", "b"]],
           [{ key: "b" }, ["b", "b"]],
           [{ range: { start: "b" } }, ["b", "c", "b"]],
-          [{ prefix: "missing" }, []],
+          [{ prefix: "missing", partial: true }, []],
         ] as const
       ) {
         await kv.put("b", "old");

@@ -69,8 +69,8 @@ clientSteps(
   {
     "they see each kind of own write": inEachKind(async (kv) => {
       const own = kv.prefix("ann/");
-      using cache = kv.cache("an", PATIENT);
-      using mirror = await kv.mirror("an", PATIENT);
+      using cache = kv.cache("an", { ...PATIENT, partial: true });
+      using mirror = await kv.mirror("an", { ...PATIENT, partial: true });
       const { lease } = await new LowLevel(own).grant({ ttlMs: 60_000 });
       const writes: [() => Promise<unknown>, string?][] = [
         [() => own.put("k", "1"), "1"],
@@ -500,7 +500,10 @@ clientSteps(
         connect(cluster.addresses, { user, password: "secret" });
       await using ann = await logIn("ann");
       await using root = await logIn("root");
-      await rejectsWith("PERMISSION_DENIED", ann.mirror("f"));
+      await rejectsWith(
+        "PERMISSION_DENIED",
+        ann.mirror("f", { partial: true }),
+      );
       using cache = ann.cache("f/", PATIENT);
       using mirror = await ann.mirror("f/", PATIENT);
       await cached(cache, "a");

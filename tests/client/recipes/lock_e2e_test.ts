@@ -107,7 +107,10 @@ clientSteps(
       await untilCandidates(kv, "again", 2);
       const late = kv.lock("again");
       await untilCandidates(kv, "again", 3);
-      const { locks } = await new Admin(kv).locks({ prefix: "again" });
+      const { locks } = await new Admin(kv).locks({
+        prefix: "again",
+        partial: true,
+      });
       await new LowLevel(kv).revoke(locks[0]!.candidates[1]!.lease);
       await untilCandidates(kv, "again", 3);
       for (const lock of [holder, late, early]) {

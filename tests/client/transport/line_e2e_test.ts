@@ -68,13 +68,14 @@ const BURSTS: Record<string, (kv: Client) => Promise<unknown>[]> = {
   "transactions on one key": (kv) => times(150, () => increment(kv, "busy")),
   "transactions on many keys": (kv) =>
     times(1500, (at) => increment(kv, LONG + at)),
-  "counts": (kv) => times(2500, (at) => kv.count({ prefix: LONG + at })),
+  "counts": (kv) =>
+    times(2500, (at) => kv.count({ prefix: LONG + at, partial: true })),
   "leases, and then a put": (kv) => [
     ...times(9000, () => new LowLevel(kv).grant({ ttlMs: 600_000 })),
     Promise.resolve().then(() => kv.put("behind", "")),
   ],
   "counts, and then a tryLock": (kv) => [
-    ...times(6000, (at) => kv.count({ prefix: LONG + at })),
+    ...times(6000, (at) => kv.count({ prefix: LONG + at, partial: true })),
     kv.tryLock("try", { ttlMs: TIMEOUT_MS }),
   ],
   "records with a unique index": (kv) => {

@@ -262,7 +262,7 @@ test("calls that wait for their turn on a key are refused in time", async (scene
 
 test("each call of an adapter has the client's timeout as a fixed limit", async (scene) => {
   const { kv } = scene;
-  const keys = await keysOf(kv, "adapter/")();
+  const keys = await keysOf(kv, { prefix: "adapter/" })();
   const records = keys.collection<number>("record/");
   // These calls keep both lines moving for longer than the timeout.
   scene.perTick = 200;

@@ -26,7 +26,7 @@ clusterTest(
     );
     await using proxied = await connect(proxy.address);
     await using pinned = await connect(first, { followMembers: false });
-    await using watch = sharded.watch({ prefix: "a" });
+    await using watch = sharded.watch({ prefix: "a", partial: true });
     await watch.started();
     const followers = [kv, sharded, fetching, forced];
 

@@ -49,8 +49,8 @@ async function checkRequest(
     async (span) => {
       await kv.put("secret", "secret");
       await assertRejects(() => kv.increment("secret"), Error, "integer");
-      await Array.fromAsync(kv.list({ prefix: "secret" }));
-      await kv.count({ prefix: "secret" });
+      await Array.fromAsync(kv.list({ prefix: "secret", partial: true }));
+      await kv.count({ prefix: "secret", partial: true });
       await queue.enqueue("secret", { id: "secret", backoffMs: [1] });
       return span.spanContext();
     },

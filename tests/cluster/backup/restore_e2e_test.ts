@@ -208,7 +208,7 @@ clusterTest(
     );
     for (const { name } of KINDS) {
       await using kv = await open(cluster, name, ROOT);
-      assertEquals(await kv.count({ prefix: "k" }), KEYS);
+      assertEquals(await kv.count({ prefix: "k", partial: true }), KEYS);
       const { revision } = await kv.put("k1", "new");
       const { modRevision, version } = (await kv.get("k1"))!;
       assert(revision > 1e14);

@@ -259,7 +259,7 @@ async function testExpiry(cluster: TestCluster): Promise<void> {
   const prefix = "denokv/default/\x02e\0";
   await eventually(
     "no expired key",
-    async () => await kv.count({ prefix }) === 0,
+    async () => await kv.count({ prefix, partial: true }) === 0,
   );
 }
 
