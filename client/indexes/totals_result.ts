@@ -6,7 +6,10 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { FieldTotal } from "../../proto/formats/field_total.ts";
-import type { GroupTotal } from "../../proto/formats/group_totals.ts";
+import type {
+  GroupTotal,
+  TotalMessage,
+} from "../../proto/formats/group_totals.ts";
 import { describe } from "../calls/arguments.ts";
 import type { UncheckedTotals } from "../operations/totals_options.ts";
 
@@ -53,11 +56,29 @@ export interface Totals<Group = unknown, Amount = number | bigint> {
 export interface TotalsShape {
   readonly hasSums: boolean;
   readonly hasGroups: boolean;
+  /** If set, it gets the totals before they are rounded, and the call returns no groups. */
+  readonly joinInto?: JoinedTotals | undefined;
 }
 
+/** The totals of a larger call, such as one for all tenants. */
+interface JoinedTotals {
+  join(part: { totals: readonly TotalMessage[]; metTypes: [] }): void;
+}
+
+/** The key of the option that becomes `joinInto`. The checks of options skip symbols. @internal */
+export const JOIN_INTO: unique symbol = Symbol();
+
 /** @internal */
-export function shapeOf({ of, groupBy }: UncheckedTotals): TotalsShape {
-  return { hasSums: Array.isArray(of), hasGroups: Array.isArray(groupBy) };
+export function shapeOf(
+  { of, groupBy, [JOIN_INTO]: joinInto }: UncheckedTotals & {
+    readonly [JOIN_INTO]?: JoinedTotals;
+  },
+): TotalsShape {
+  return {
+    hasSums: Array.isArray(of),
+    hasGroups: Array.isArray(groupBy),
+    joinInto,
+  };
 }
 
 /**

@@ -10,6 +10,7 @@ import {
   CALL_OPTIONS,
   type CallOptions,
   checkOptions,
+  describe,
 } from "../calls/arguments.ts";
 import {
   checkMigration,
@@ -19,11 +20,23 @@ import {
 import type { MigrateFunction } from "../collections/migration_plan.ts";
 import { keyOf } from "../calls/keys.ts";
 import {
+  type Declaration,
   declarationsOf,
   KnownIndexes,
 } from "../collections/declared_indexes.ts";
 import type { ValueFormat } from "../collections/schema.ts";
 import { Collection } from "../collections/collection.ts";
+import type {
+  IndexRange,
+  IndexValues,
+  SearchOption,
+} from "../collections/index_types.ts";
+import type { ListOptions } from "../keys/list.ts";
+import {
+  AllTenantReads,
+  type AllTenants,
+  type TenantReader,
+} from "./all_tenants.ts";
 import { TenantIndexes } from "./tenant_indexes.ts";
 import { migrateTenants } from "./tenant_migration.ts";
 import type { TenantNames } from "./tenant_names.ts";
@@ -40,6 +53,7 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
   readonly #names: TenantNames;
   readonly #prefix: string;
   readonly #format: ValueFormat<Output>;
+  readonly #declarations: readonly Declaration[];
   readonly #indexes: TenantIndexes;
 
   /** @internal */
@@ -55,7 +69,8 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
     this.#prefix = prefix;
     this.#format = format;
     const declaration = names.root.within(keyOf(EVERY_TENANT)).within(prefix);
-    this.#indexes = known.get(declaration, declarationsOf(indexes));
+    this.#declarations = declarationsOf(indexes);
+    this.#indexes = known.get(declaration, this.#declarations);
   }
 
   /**
@@ -74,6 +89,47 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
     const indexes = this.#indexes.of(tenant, requests);
     const format = { ...this.#format, prefix: requests.prefix };
     return new Collection(requests, { format, indexes });
+  }
+
+  /**
+   * Returns the records of all tenants, to count, list and add them up. That is for your own
+   * reports: a customer's request needs {@linkcode of}.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   *
+   * const kv = await connect("127.0.0.1:50051");
+   * const tolls = kv.tenants.collection<{ cents: number }>("toll/");
+   * await tolls.of("acme").put("1", { cents: 250 });
+   * await tolls.of("globex").put("1", { cents: 100 });
+   * const [total] = await tolls.all().totals({ of: "cents" });
+   * console.log(total?.sum); // 350
+   * await kv.close();
+   * ```
+   */
+  all(): AllTenants<Output, Pick<ListOptions, "prefix" | "range">>;
+  /**
+   * The same, through a declared index.
+   *
+   * @throws {TypeError} if the collection declares no index with this name.
+   */
+  all<Name extends keyof Indexes & string, Indexes = Declared>(
+    index: Name,
+  ): AllTenants<
+    Output,
+    & IndexRange<IndexValues<Output, Indexes, Name>>
+    & ("words" extends keyof Indexes[Name] ? SearchOption : unknown)
+  >;
+  all(name?: string): unknown {
+    const index = this.#declarations.find((index) => index.name === name);
+    if (name !== undefined && index === undefined) {
+      throw new TypeError(`The collection has no index ${describe(name)}`);
+    }
+    const readerOf = (tenant: string) => {
+      const own = this.of(tenant);
+      return (index ? own.by(name as never) : own) as TenantReader;
+    };
+    return new AllTenantReads(this.#names, { index, readerOf });
   }
 
   /**

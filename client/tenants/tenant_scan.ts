@@ -7,6 +7,7 @@
  */
 
 import { compareBytes } from "../../base/encoding/byte_order.ts";
+import { decodeUtf8 } from "../../base/encoding/text.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { KEY_VALUE_SCAN_TENANTS } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../calls/arguments.ts";
@@ -14,6 +15,7 @@ import { ALL_KEYS } from "../databases/every_shard.ts";
 import type { Requests } from "../keys/requests.ts";
 import type { Entry } from "../calls/result.ts";
 import type { Shard } from "../databases/shards.ts";
+import type { TenantNames } from "./tenant_names.ts";
 
 /** @internal */
 export interface TenantScan
@@ -26,6 +28,19 @@ export interface TenantScan
 
 /** Each shard is asked for this many entries more than its share, which saves round trips. */
 const SPARE_ENTRIES = 8;
+const PAGE_TENANTS = 1000;
+
+/** Yields the names that `Tenants.list` documents. @internal */
+export async function* listNames(
+  names: TenantNames,
+  limits: CallOptions,
+): AsyncGenerator<string, void, undefined> {
+  const scan = { ...limits, start: "", expected: PAGE_TENANTS };
+  for await (const { keyBytes } of scanTenants(names.root, scan)) {
+    const prefix = decodeUtf8(keyBytes);
+    if (prefix && names.isOfTenant(keyBytes)) yield prefix.slice(0, -1);
+  }
+}
 
 /** Yields entries with whole keys, in key order. Each page shows the current state. @internal */
 export async function* scanTenants(

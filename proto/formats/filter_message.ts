@@ -165,6 +165,20 @@ export function checkSize(message: FilterMessage): void {
   }
 }
 
+/** @throws {DkvError} REQUEST_TOO_LARGE if a result with this many sums has too many groups. */
+export function checkGroups(groups: number, sums: number): void {
+  const max = Math.floor(CLIENT_LIMITS.totalsGroupsMax / Math.max(1, sums));
+  if (groups <= max) return;
+  throw new DkvError(
+    "REQUEST_TOO_LARGE",
+    `The totals have more than ${max} groups (totalsGroupsMax, divided by the number of paths in of)`,
+    {
+      advice:
+        "divide the query into ranges, add up fewer fields in one call, or group by a field with fewer values",
+    },
+  );
+}
+
 /** @throws {DkvError} REQUEST_TOO_LARGE */
 function checkLimit(
   [size, unit]: readonly [number, string],

@@ -196,6 +196,11 @@ export class TotalsPlan {
     for (let at = 0; at < count; at++) {
       const value = values[at]!, { type } = value;
       if (type === NULL_TYPE) continue;
+      if (type === TEXT_TYPE) {
+        return `its field ${
+          JSON.stringify(field)
+        } is a text. To add up exact amounts, store whole cents, or decimals such as { $numberDecimal: "19.90" }`;
+      }
       if (type !== NUMBER_TYPE && type !== DATE_TYPE) {
         return `its field ${
           JSON.stringify(field)
