@@ -42,6 +42,7 @@ import {
   showStatus,
 } from "../queue_settings.ts";
 import { note, oneLine, table } from "../terminal.ts";
+import { checkPrefix, PARTIAL_FLAG } from "../selection.ts";
 import { noteStarTenant } from "./tenants.ts";
 
 /** How much of a value or an error a line shows. */
@@ -53,6 +54,7 @@ const FLAGS = {
   all: toggle("cancel, retry, drop: all messages, instead of ID"),
   yes: toggle("cancel, drop: really delete all these messages"),
   prefix: text("P", "the queues of a client for the prefix P"),
+  ...PARTIAL_FLAG,
   "all-tenants": toggle("the queue with this NAME in every tenant"),
   ...SETTING_FLAGS,
   ...DATABASE_FLAGS,
@@ -181,6 +183,8 @@ export const queue = command({
         }s of the queue ${name}${where} for good. Add --yes if you mean it`,
       );
     }
+    // With a name, the prefix is a part of one queue's path, and selects no neighbour.
+    if (name === "") checkPrefix(prefix, cli.flags);
     noteStarTenant(prefix);
     await using client = await connect(cli);
     if (name === "") {

@@ -47,6 +47,7 @@ import {
   settingsOf,
 } from "../queues/queue_settings.ts";
 import type { PlainResults, ResultTypes } from "../queues/result_types.ts";
+import { checkQueueChange } from "../transactions/running_functions.ts";
 import type { Requests } from "../keys/requests.ts";
 import { changeEach, queuesWithDead } from "./dead_letters.ts";
 import { declaredPath, ShardRoute } from "./shard_route.ts";
@@ -263,12 +264,14 @@ export class TenantQueues<
 
   /** Like {@linkcode Queue.retryAll}, for the dead letters of all tenants. */
   async retryAll(options: CallOptions = {}): Promise<number> {
+    checkQueueChange(this.#requests.shards, "retryAll");
     const queues = await this.#withDead(options);
     return await changeEach(queues, (queue) => queue.retryAll(options));
   }
 
   /** Like {@linkcode Queue.dropAll}, for the dead letters of all tenants. */
   async dropAll(options: CallOptions = {}): Promise<number> {
+    checkQueueChange(this.#requests.shards, "dropAll");
     const queues = await this.#withDead(options);
     return await changeEach(queues, (queue) => queue.dropAll(options));
   }
