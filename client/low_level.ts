@@ -30,7 +30,7 @@ import {
 } from "./operations/transact.ts";
 import type { BatchOperation, Requests } from "./keys/requests.ts";
 import type { Entry } from "./calls/result.ts";
-import { IndexQueries } from "./indexes/untyped_queries.ts";
+import { IndexQueries } from "./collections/untyped_queries.ts";
 import {
   checkKeyOperations,
   checkQueueOperations,
@@ -59,7 +59,7 @@ export type {
   IndexQueries,
   QueryCountOptions,
   QueryOptions,
-} from "./indexes/untyped_queries.ts";
+} from "./collections/untyped_queries.ts";
 
 /**
  * Transactions as lists of operations, leases by their ids, and queries without types. The methods

@@ -162,7 +162,11 @@ export function migrate<Old>(
   }, job);
 }
 
-/** Runs a job that `checkMigration` accepts. Errors after a write never have `noEffect`. @internal */
+/**
+ * Runs a job that `checkMigration` accepts. Errors after a write never have `noEffect`.
+ *
+ * @internal
+ */
 export function migrateRecords<Old>(
   records: Records,
   job: Job<Old>,

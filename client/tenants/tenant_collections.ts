@@ -107,7 +107,7 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
    * await kv.close();
    * ```
    */
-  all(): AllTenants<Output, Pick<ListOptions, "prefix" | "range">>;
+  all(): AllTenants<Output, Pick<ListOptions, "prefix" | "partial" | "range">>;
   /**
    * The same, through a declared index.
    *

@@ -139,6 +139,7 @@ function selected({ options }: Method, selection: object): object {
 async function prepare(kv: Client): Promise<void> {
   await accountsOf(kv).put("k", { owner: "ann" });
   await kv.put("k", "1");
+  await kv.put("acme/account/k", '{"owner":"ann"}');
 }
 
 needs(["read"], "rules: each public method has a row, or a reason", () => {
@@ -287,6 +288,7 @@ clientSteps("rules", {
     const methods = METHODS.filter(({ selects }) =>
       selects === "keys" || selects === "bounds"
     );
+    await prepare(kv);
     await checkEach(methods, async (method) => {
       for (const range of NO_RANGES) {
         const options = selected(method, { range });
@@ -307,6 +309,7 @@ clientSteps("rules", {
     const methods = METHODS.filter(({ selects }) =>
       selects && selects !== "bounds"
     );
+    await prepare(kv);
     await checkEach(methods, async (method) => {
       const callWith = (prefix: unknown, partial = {}) =>
         call(

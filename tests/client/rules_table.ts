@@ -336,6 +336,24 @@ export const TABLE: Readonly<Record<string, Rows>> = {
     of: allAccountsOf,
     rows: { migrate: write(undefined), ready: free() },
   },
+  AllTenants: {
+    of: (kv) => allAccountsOf(kv).all(),
+    rows: {
+      count: keys(read()),
+      list: keys(read()),
+      totals: keys(read()),
+      totalsByTenant: keys(read()),
+    },
+  },
+  "AllTenants by an index": {
+    of: (kv) => allAccountsOf(kv).all("owner"),
+    rows: {
+      count: bounds(read()),
+      list: bounds(read()),
+      totals: bounds(read()),
+      totalsByTenant: bounds(read()),
+    },
+  },
   Tenants: {
     of: tenantsBeside,
     rows: {
@@ -433,7 +451,7 @@ export const EXEMPT: Readonly<
     LiveView: "next return",
     Mirror: "get list close",
     QueueMessage: "text json",
-    TenantCollections: "of",
+    TenantCollections: "of all",
     TenantQueues: "of",
     Tenants: "of",
     Tx: "guard",

@@ -25,7 +25,10 @@ import {
 } from "../operations/index_query.ts";
 import { type Page, PAGE_LIMIT } from "../keys/list.ts";
 import { GET_OPTIONS, type GetOptions } from "../operations/options.ts";
-import { deleteMatches, type QueryDeleteProgress } from "./query_delete.ts";
+import {
+  deleteMatches,
+  type QueryDeleteProgress,
+} from "../indexes/query_delete.ts";
 import {
   checkKeyWrite,
   noteKeyRead,
