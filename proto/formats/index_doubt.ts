@@ -1,10 +1,6 @@
 /**
- * The store indexes a record as it is stored. But a client may change the record when it reads it:
- * its _upgrades_ convert records of older versions, and its _schema_ fills in defaults. The index
- * may then disagree with what programs see (`store/indexes/doubts.ts`).
- *
- * The "kind" of a stored record in an index is all that the store can tell about such changes. A
- * kind is a text of two parts:
+ * The _kind_ of a stored record in an index, as a text: all that the store can tell about whether a
+ * read would change the record's entries (`client/collections/agreement.ts`).
  *
  * ```text
  *   index    fields ["name", "profile.city"]

@@ -1,17 +1,6 @@
 /**
- * Handles the doubts (`doubts.ts`) of a write. `upkeep.ts` calls this module for two purposes:
- *
- * - `areChecked` decides whether a write may rely on a unique index. If the write's client has
- *   doubtful records to check, the write is refused with INDEX_UNCHECKED.
- * - `change` replaces the doubt of a record that a write has changed.
- *
- * A client _checks_ a record by reading it with its schema and upgrades, to see that the result has
- * the index entries that the store has. The write says what its client has checked, and the index's
- * _mark_ says up to which revision some client has checked the older versions. From both,
- * `CheckedRecords` (`index_check.ts`) tells whether a doubt is checked.
- *
- * Each doubt is a key of the store. These keys sort by _kind_, a text with the record's version and
- * gaps, and then by revision. So the checked doubts come first in each kind.
+ * The doubts (`doubts.ts`) of a write: it replaces the doubt of each changed record, and decides
+ * whether the write's client has checked all doubtful records of an index that it relies on.
  *
  * @module
  */

@@ -1,15 +1,7 @@
 /**
  * Finds the doubtful records of an index (`store/indexes/doubts.ts`) that the client of a query has
- * still to check, for `index_query.ts` and `scan.ts`. A client _checks_ a record by reading it with
- * its schema and upgrades, to see that the result has the index entries that the store has.
- *
- * 1. A query says what its client has checked, and learns whether records remain (`mayFindAny`).
- * 2. If so, the client lists these records (`page`), and checks them.
- * 3. Its later queries name the revision of that check.
- *
- * `CheckedRecords` (`store/indexes/index_check.ts`) tells up to which revision the records of each
- * _kind_, a text with a record's version and gaps, need no check. It also uses the index's _mark_,
- * which says up to which revision some client has checked the older versions.
+ * still to check. A query learns whether any remain (`mayFindAny`), and the client then lists them
+ * (`page`).
  *
  * Both `mayFindAny` and `page` search in one of two ways:
  *
