@@ -5,21 +5,15 @@
  * @module
  */
 
-import { allSteps } from "../../base/resources/scheduler.ts";
-import { UNMETERED } from "../../base/resources/work.ts";
 import {
   gapPathsOf,
-  gapsOf,
   gapsOfKind,
   versionOfKind,
 } from "../../proto/formats/index_doubt.ts";
-import {
-  type EntryRules,
-  RecordFields,
-} from "../../proto/formats/record_fields.ts";
+import type { EntryRules } from "../../proto/formats/record_fields.ts";
 import { toBytes } from "../calls/keys.ts";
 import { isEqual } from "./difference.ts";
-import { hasSameEntries, readWhole } from "./entry_comparison.ts";
+import { hasSameEntries, parseKind, readWhole } from "./entry_comparison.ts";
 import { InvalidValueError } from "./invalid_value.ts";
 import {
   decodeCurrent,
@@ -68,7 +62,13 @@ export class RecordProver {
   }
 
   async prove(stored: StoredJson, kind: string): Promise<RecordProof> {
-    const upgraded = this.#upgrade(stored, kind);
+    const upgrades = this.#format.upgrades?.length ?? 0;
+    if (versionOfKind(kind) > upgrades) {
+      return { verdict: "disagrees", survivesUpgrades: true };
+    }
+    const upgraded = versionOfKind(kind) < upgrades
+      ? this.#upgrade(stored, kind)
+      : { json: stored, survivesUpgrades: true };
     if (upgraded === null) {
       return { verdict: "invalid", survivesUpgrades: false };
     }
@@ -96,9 +96,6 @@ export class RecordProver {
     kind: string,
   ): { json: StoredJson; survivesUpgrades: boolean } | null {
     const format = this.#format, rules = this.#rules;
-    if (versionOfKind(kind) >= (format.upgrades?.length ?? 0)) {
-      return { json: stored, survivesUpgrades: true };
-    }
     const { key } = stored, options = { place: stored, format };
     let whole, value;
     try {
@@ -108,8 +105,9 @@ export class RecordProver {
       if (error instanceof InvalidValueError) return null;
       throw error;
     }
+    const known = gapsOfKind(kind), gaps = parseKind(value, rules)?.gaps;
     const survivesUpgrades = hasSameEntries(stored, { whole, rules }) &&
-      hasOnlyGapsOf(kind, { value, rules });
+      !!gaps?.every((gap) => known.some((other) => isEqual(gap, other)));
     return { json: { key, value }, survivesUpgrades };
   }
 
@@ -126,14 +124,4 @@ export class RecordProver {
     }
     return this.#filled.get(kind)!;
   }
-}
-
-function hasOnlyGapsOf(
-  kind: string,
-  { value, rules }: { value: Uint8Array; rules: EntryRules },
-): boolean {
-  const record = new RecordFields([rules], UNMETERED), known = gapsOfKind(kind);
-  return allSteps(record.parse(value)) === "record" &&
-    allSteps(gapsOf(record, rules))
-      .every((gap) => known.some((other) => isEqual(gap, other)));
 }

@@ -1,9 +1,7 @@
 /**
- * Writes that depend on unique indexes. An index that is missing or still being built lets
- * duplicates in, and so does a stale index: an index whose entries disagree with what reads return,
- * because reads add defaults and apply upgrades (`client/collections/agreement.ts`). So such a
- * write names its indexes, and the store refuses it unless they are ready, and the client has
- * checked that they aren't stale.
+ * Writes that depend on unique indexes. An index that is missing, still being built or stale
+ * (`../collections/agreement.ts`) lets duplicates in. So such a write names its indexes, and the
+ * store refuses it unless they are ready and checked.
  *
  * @module
  */
@@ -37,9 +35,11 @@ export interface CollectionIndexes {
 }
 
 /**
- * The same options for the repetition of a write after `checkUnique`. The store still requires the
- * indexes, but not that the client has checked all their records. Otherwise, a program that keeps
- * writing records of an old version could block the write for ever. @internal
+ * The same options for the repetition of a single write after `checkUnique`, without the demand for
+ * a check. If a record slips in between, the result is as if it had come just after this write,
+ * which no index could refuse either. With the demand, concurrent puts could starve each other.
+ *
+ * @internal
  */
 export function withoutChecks<Options extends RequiredIndexes>(
   options: Options,

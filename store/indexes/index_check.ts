@@ -1,22 +1,10 @@
 /**
- * Decides which doubtful records (`doubts.ts`) a client still has to check. To _check_ a record,
- * the client reads it through its upgrades and its schema, and confirms that the result has the
- * index entries of the stored record. A request says what its client has checked, as an
- * `IndexCheck` (`proto/kvstore.proto`).
+ * Decides which doubtful records a client still has to check, by the `IndexCheck` of its request.
+ * `client/collections/agreement.ts` defines the terms, and says what covers a record.
  *
- * A record's "kind" is a text with its version and its gaps (`proto/formats/index_doubt.ts`). The
- * doubts of an index sort by kind, and then by the revision of their records. A query
- * (`../reads/index_doubts.ts`) or a write (`write_doubts.ts`) looks at the first doubt, and jumps
- * over all checked doubts of its kind with `rangeAfterChecked`. It repeats that jump for each kind,
- * so it needn't read the other checked doubts. Three things can spare a record its check:
- *
- * - The client's own check at a revision covers the records that haven't changed since.
- * - A "harmless" kind is a kind in whose gaps the client's schema adds nothing that changes an
- *   entry. The store can't tell whether two clients have the same schema, and so the same defaults,
- *   so each process checks the records with gaps itself.
- * - A "mark" covers older versions. An upgrade has a number and never changes. So if one client
- *   finds that the upgrades leave the entries of all older records as they are, that holds for all
- *   clients. The store keeps the revision of that check as the mark, for each index and tenant.
+ * The doubts of an index sort by kind, and then by the revision of their records. So a search looks
+ * at the first doubt, jumps over all covered doubts of its kind with `rangeAfterChecked`, and
+ * repeats that for each kind.
  *
  * @module
  */
@@ -77,19 +65,19 @@ export class CheckedRecords {
    * The records of a kind that haven't changed after this revision need no check. The first rule
    * that fits the kind decides:
    *
-   * 1. A version that is newer than the client knows: Infinity. Such a record is invalid for the
-   *    client, so no read disagrees with its entries.
+   * 1. A version that is newer than the client knows: Infinity, since the client can't read such a
+   *    record. With `doubtsNewer`, rule 2 applies instead if the record has gaps.
    * 2. Gaps that aren't harmless: the revision of the client's own check.
    * 3. The current version: Infinity.
    * 4. An older version: the revision of the client's own check or of the mark, whichever is later.
    */
   revisionFor(kind: string): number {
     // `upgrades` is the number of the client's upgrades, and so the version of a current record.
-    const { upgrades, harmlessKinds } = this.#check;
+    const { upgrades, harmlessKinds, doubtsNewer } = this.#check;
     const version = versionOfKind(kind);
-    if (version > upgrades) return Infinity;
+    if (version > upgrades && !(doubtsNewer && hasGaps(kind))) return Infinity;
     if (hasGaps(kind) && !harmlessKinds.includes(kind)) return this.revision;
-    if (version === upgrades) return Infinity;
+    if (version >= upgrades) return Infinity;
     return Math.max(this.revision, this.#markRevision ??= this.#readMark());
   }
 

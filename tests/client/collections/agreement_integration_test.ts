@@ -17,6 +17,7 @@ import {
   open,
   rejectsWith,
 } from "../helpers.ts";
+import { commitsBesideWriters } from "./busy_writers.ts";
 
 const User = z.object({ email: z.string(), phone: z.string().optional() });
 const UNIQUE = { email: { unique: true }, phone: { unique: true } } as const;
@@ -163,7 +164,7 @@ clientSteps("stale indexes", {
     assertEquals(await checksOf(() => times(3, (at) => use(`t${at}`))), 0);
   },
 
-  async "writes succeed while the old release never pauses"(kv) {
+  async "single writes succeed while the old release never pauses"(kv) {
     const options = { upgrades: [countedUpgrade()], indexes: UNIQUE };
     const users = kv.collection("busy/", User, options);
     let isDone = false;
@@ -173,10 +174,8 @@ clientSteps("stale indexes", {
     try {
       await times(10, async (at) => {
         await users.put(`${at}`, { email: `${at}` });
-        await kv.transaction((tx) =>
-          users.in(tx).put(`${at}`, { email: `tx${at}` })
-        );
-        assertEquals(await users.by("email").count({ equals: `tx${at}` }), 1);
+        await users.patch(`${at}`, { email: `new${at}` });
+        assertEquals(await users.by("email").count({ equals: `new${at}` }), 1);
       });
       await times(30, (at) => users.put("burst", { email: `burst${at}` }));
     } finally {
@@ -312,36 +311,112 @@ clientSteps("stale indexes", {
     }
   },
 
-  async "a commit gets through although an old record precedes each attempt"(
-    kv,
-    cluster,
-  ) {
+  async "each attempt of a commit carries its checks"(kv, cluster) {
     await using old = await open(cluster);
     const options = { upgrades: [countedUpgrade()], indexes: UNIQUE };
     const users = kv.collection("starved/", User, options);
     await users.ready();
-    const { transact } = Requests.prototype;
-    let attempts = 0;
-    Requests.prototype.transact = async function (request, options) {
-      if (!request.isSnapshot) {
-        await old.put("starved/old", `{"email":"u${++attempts}"}`);
-      }
-      return await transact.call(this, request, options);
-    };
-    try {
-      await kv.transaction(async (tx) => {
-        await users.in(tx).by("email").count({ equals: "ann" });
-        await users.in(tx).put("ann", { email: "ann" });
-      });
-    } finally {
-      Requests.prototype.transact = transact;
+    const uses = [
+      (tx: Tx) => users.in(tx).by("email").count({ equals: "ann" }),
+      (tx: Tx) => users.in(tx).put("ann", { email: "ann" }),
+    ];
+    for (const use of uses) {
+      /** The old release writes the next address right before each attempt. */
+      const commitAfter = async (emails: Iterator<string>) => {
+        const { transact } = Requests.prototype;
+        Requests.prototype.transact = async function (request, options) {
+          const email = !request.isSnapshot && emails.next().value;
+          if (email) await old.put("starved/old", JSON.stringify({ email }));
+          return await transact.call(this, request, options);
+        };
+        try {
+          await kv.transaction(async (tx) => {
+            await use(tx);
+            tx.put("closed", "yes");
+          });
+        } finally {
+          Requests.prototype.transact = transact;
+        }
+      };
+      await rejectsWith("INDEX_STALE", commitAfter([..."abcdefG"].values()));
+      assertEquals(await kv.get("closed"), null);
+      await kv.delete("starved/old");
+      await commitAfter([..."abcdefg"].values());
+      assertEquals((await kv.get("closed"))?.text(), "yes");
+      await kv.deleteRange({ prefix: "" });
     }
-    assertEquals([attempts, await users.get("ann")], [4, { email: "ann" }]);
+  },
+
+  async "busy writers of the same release hold up no commit"(kv) {
+    const Guest = User.extend({ isGuest: z.literal(true) });
+    for (
+      const [at, schema] of [User, Guest.or(User.refine(Boolean))].entries()
+    ) {
+      assertEquals(
+        await commitsBesideWriters(kv.prefix(`same${at}/`), schema),
+        100,
+      );
+    }
+  },
+
+  async "an old release's index is refused once a newer record lacks its field"(
+    kv,
+  ) {
+    const rename = ({ email, ...old }: { email: string }) => (
+      { ...old, mail: email }
+    );
+    for (const [at, schema] of [User, undefined].entries()) {
+      const prefix = `renamed${at}/`, email = "ann";
+      const old = kv.collection(prefix, schema as typeof User, {
+        indexes: { email: UNIQUE.email },
+      });
+      const next = kv.collection(prefix, z.object({ mail: z.string() }), {
+        upgrades: [rename],
+      });
+      await old.put("ann", { email });
+      const byEmail = old.by("email");
+      let runs = 0;
+      const overtaken = kv.transaction(async (tx) => {
+        await old.in(tx).by("email").count({ equals: "bob" });
+        if (++runs === 1) await kv.outsideTransaction(() => next.migrate());
+        tx.put("closed", "yes");
+      });
+      const calls = [
+        () => overtaken,
+        () => byEmail.count({ equals: email }),
+        () => byEmail.get(email),
+        () => byEmail.totals({ equals: email }),
+        () => byEmail.delete({ equals: email }),
+        () => old.put("eve", { email }),
+        () => kv.transaction((tx) => old.in(tx).put("eve", { email })),
+      ];
+      for (const call of calls) {
+        const { key, message } = await rejectsWith("INDEX_STALE", call());
+        assertEquals(key, `${prefix}ann`);
+        assertMatch(message, /a newer release has written/);
+      }
+      // A newer record with the indexed field has its entry, so the index needn't be refused.
+      await kv.put(`${prefix}ann`, '{"email":"ann","$v":1}');
+      await rejectsWith("UNIQUE_VIOLATION", old.put("eve", { email }));
+      await kv.put(`${prefix}ann`, '{"mail":"ann","$v":1}');
+      await rejectsWith("INDEX_STALE", old.put("eve", { email }));
+    }
+  },
+
+  async "a read reveals a refinement that fills an indexed field"(kv) {
+    await kv.put("refined/1", '{"email":"ann"}');
+    await kv.put("refined/2", '{"email":"+47"}');
+    const schema = User.superRefine((user) => {
+      if (user.email.startsWith("+")) user.phone = user.email;
+    });
+    const users = kv.collection("refined/", schema, { indexes: { phone: {} } });
+    await users.get("2");
+    await rejectsWith("INDEX_STALE", users.by("phone").count());
   },
 
   async "a delete stops at a newer record, and at a default of one branch"(kv) {
     const indexes = { plan: {} };
-    await kv.put("newer/1", '{"tier":"pro","$v":1}');
+    await kv.put("newer/1", '{"plan":null,"tier":"pro","$v":1}');
     const old = kv.collection("newer/", undefined, { indexes });
     const all = { equals: null };
     await rejectsWith("VALUE_INVALID", old.by("plan").delete(all));

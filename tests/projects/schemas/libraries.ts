@@ -22,6 +22,7 @@ import { z } from "zod";
 import * as mini from "zod/mini";
 import { connect, type StandardSchema } from "../../../client/client.ts";
 import { describePath } from "../../../client/collections/schema_description.ts";
+import { commitsBesideWriters } from "../../client/collections/busy_writers.ts";
 import { RULES, type Schemas } from "../../client/collections/schema_rules.ts";
 import { USES } from "../../client/collections/schema_uses.ts";
 import { schemasOf } from "../../client/collections/zod_schemas.ts";
@@ -236,6 +237,12 @@ equal(wordsOf(small, "city"), "shown, optional");
 equal(wordsOf(small, "plan"), "shown, default");
 for (const { account } of [arktype, effect, yup, joi]) {
   equal(wordsOf(account, "nickname"), "untrusted, untrusted");
+}
+
+// With a trusted library, busy writers of the same release hold up no commit.
+const User = v.object({ email: v.string(), phone: v.optional(v.string()) });
+for (const [at, schema] of [User, toStandardJsonSchema(User)].entries()) {
+  equal(await commitsBesideWriters(kv.prefix(`busy${at}/`), schema), 100);
 }
 
 // The guides warn of these two habits of Joi.

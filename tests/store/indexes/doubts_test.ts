@@ -134,9 +134,8 @@ class World {
       const text = new TextDecoder().decode(value);
       if (!key.startsWith(index.prefix) || text === "text") return [];
       const { form, $v = 0 } = JSON.parse(text), gaps = FORMS[form]![1];
-      if ($v === "x" || $v > check.upgrades || modRevision <= checked) {
-        return [];
-      }
+      const isSkipped = $v > check.upgrades && !check.doubtsNewer;
+      if ($v === "x" || isSkipped || modRevision <= checked) return [];
       const kind = kindOf($v, gaps);
       const hasGaps = gaps.length > 0 && !check.harmlessKinds.includes(kind);
       return hasGaps || $v < check.upgrades ? [`${key} ${kind}`] : [];
@@ -180,6 +179,7 @@ function compareWithScan(
     upgrades: random.between(0, 2),
     revisions: random.sample([1, since, now - 3, now], random.between(0, 2)),
     harmlessKinds: KINDS.filter(() => random.chance(300)),
+    doubtsNewer: random.chance(500),
   };
   const expected = world.unchecked(index, check, revision);
   assertEquals(world.listed(index, check, revision), expected.sort());
