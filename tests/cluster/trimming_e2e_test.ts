@@ -48,7 +48,7 @@ clusterTest(
 
     const time = new Date(timeMs + 1).toJSON();
     const line =
-      `revert --prefix user --partial --at ${time} --database ${database}`;
+      `revert --until 0s --prefix user --partial --at ${time} --database ${database}`;
     const { code, out, err } = await runOn(cluster, ...line.split(" "));
     assertEquals(code, 0, err);
     assertMatch(out, /20 keys/);

@@ -121,7 +121,7 @@ clusterTest(
     assertEquals(newLines(), [done('delete range "a/" to "a0"', 2)]);
     await expect("revert --prefix a/ --revision 6 --dry-run");
     await expect(
-      "revert --prefix a/ --revision 6",
+      "revert --until 0s --prefix a/ --revision 6",
       done('revert "a/" to "a0" back to revision 6', 2),
     );
 

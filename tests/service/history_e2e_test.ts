@@ -370,7 +370,7 @@ clusterTest(
     const skipped = "1 left alone because of a lease, a TTL or their size\n";
     // Besides the keys of `undone`: "added", and the record of ann.
     const count = Object.keys(undone).length + 2;
-    const revert = `revert --prefix= ${period}`;
+    const revert = `revert --prefix= ${period} --until 0s`;
     await dkv.prints(revert, `${count} keys reverted; ${skipped}`);
     assertEquals(await expiries(), wanted);
     await dkv.prints(revert, `0 keys reverted; ${skipped}`);
@@ -742,7 +742,9 @@ clusterTest(
     });
     const env = { DKV_ENDPOINTS: proxy.address, DKV_DATABASE: "shop" };
     const { code, out, err } = await new CommandLine(cluster, { env })
-      .run(`revert --prefix u --partial --at ${moment} --timeout 30s --json`);
+      .run(
+        `revert --prefix u --partial --at ${moment} --until 0s --timeout 30s --json`,
+      );
     const state = await stateOf(kv);
     assertEquals(written.filter((key) => state.get(key) !== "new"), []);
     assertEquals(
@@ -777,7 +779,9 @@ clusterTest(
     });
     const env = { DKV_ENDPOINTS: proxy.address, DKV_DATABASE: "shop" };
     const [{ reverted }] = await new CommandLine(cluster, { env })
-      .json(`revert --prefix u --partial --at ${moment} --timeout 30s`);
+      .json(
+        `revert --prefix u --partial --at ${moment} --until 0s --timeout 30s`,
+      );
     assertEquals([reverted, await kv.count()], [20, 40]);
   },
 );

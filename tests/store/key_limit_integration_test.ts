@@ -122,7 +122,9 @@ clusterTest(
     await new History(kv).undo({ prefix: "a/", revision });
     assertEquals(await valuesIn(kv), values);
     await kv.delete(key);
-    await dkv.run(`revert --prefix a/ --revision ${before} --database old`);
+    await dkv.run(
+      `revert --until 0s --prefix a/ --revision ${before} --database old`,
+    );
     assertEquals(await valuesIn(kv), values);
 
     const split = await dkv.run("database split old --shards 2");

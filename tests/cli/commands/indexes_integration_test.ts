@@ -207,7 +207,7 @@ async function moveUniqueValues({ cluster, kv, dkv }: Setting): Promise<void> {
   await kv.indexes.create(BY_RANK);
   const revision = await setRanks(kv, ranks);
   await dkv.run(`export r/ --file ${file}`);
-  const revert = `revert --prefix r/ --revision ${revision}`;
+  const revert = `revert --until 0s --prefix r/ --revision ${revision}`;
 
   // All keys form one cycle.
   await setRanks(kv, rotated);
@@ -223,7 +223,7 @@ async function moveUniqueValues({ cluster, kv, dkv }: Setting): Promise<void> {
   const last = RANKED_KEYS - 1;
   for (
     const line of [
-      `revert --from r/1 --to r/3 --revision ${revision}`,
+      `revert --until 0s --from r/1 --to r/3 --revision ${revision}`,
       `import ${file}`,
     ]
   ) {

@@ -340,7 +340,7 @@ clusterTest(
     const second = await pagesOf(wiki).put("a", { title: "second" });
 
     await cli.prints(
-      `revert --database wiki --prefix page/ --revision ${first.revision}`,
+      `revert --until 0s --database wiki --prefix page/ --revision ${first.revision}`,
     );
     assertEquals((await pagesOf(wiki).get("a"))?.title, "first");
     assertEquals(await isSaved(wiki, first.revision), false);

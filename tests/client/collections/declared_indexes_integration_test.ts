@@ -428,7 +428,7 @@ clientSteps("indexes of collections", {
     const { revision } = await users.put("bob", { email: "b" });
     await users.delete("bob");
     await dkv.prints(`put tools/ann '{"email":"c"}'`, /./);
-    await dkv.prints(`revert tools/bob --revision ${revision}`, /./);
+    await dkv.prints(`revert --until 0s tools/bob --revision ${revision}`, /./);
     assertEquals(await keysOf(users.by("email").list()), ["bob", "ann"]);
     assertEquals(await keysOf(users.by("email").list({ revision })), [
       "ann",

@@ -209,10 +209,12 @@ clientSteps("live", {
       await using late = new Viewer(kv, async (tx) => {
         const keys = await inboxOf(kv, owner)(tx);
         if (keys.length > 0) return keys;
-        await kv.put(`ticket/${owner}`, JSON.stringify({ owner }));
-        await kv.put("ticket/large", JSON.stringify({ text }));
-        await kv.put("ticket/large", JSON.stringify({ text }));
-        await kv.put(`ticket/after${bytes}`, "{}");
+        await kv.outsideTransaction(async () => {
+          await kv.put(`ticket/${owner}`, JSON.stringify({ owner }));
+          await kv.put("ticket/large", JSON.stringify({ text }));
+          await kv.put("ticket/large", JSON.stringify({ text }));
+          await kv.put(`ticket/after${bytes}`, "{}");
+        });
         await witness.shows("{}");
         return keys;
       });

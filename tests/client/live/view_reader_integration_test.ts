@@ -405,7 +405,11 @@ clientSteps("live reads", {
     const runs: { startMs: number; endMs: number }[] = [];
     await using viewer = new Viewer(kv, async (tx) => {
       const startMs = performance.now(), text = await textOf("a/1")(tx);
-      if (text === null) await kv.put("a/1", "new").then(() => delay(200));
+      if (text === null) {
+        await kv.outsideTransaction(() => kv.put("a/1", "new")).then(() =>
+          delay(200)
+        );
+      }
       runs.push({ startMs, endMs: performance.now() });
       return text;
     });

@@ -144,7 +144,7 @@ clientSteps("runs of transactions", {
       const notes = notesOf(kv, "edits/");
       for (const key of "abcd") await notes.put(key, { tags: [1] });
       await notes.by("tags").count();
-      await kv.outsideTransaction(() => kv.increment("edits/visits"));
+      await kv.increment("edits/visits");
       const seen: number[] = [];
       await kv.transaction(async (tx) => {
         const view = notes.in(tx);
@@ -161,7 +161,7 @@ clientSteps("runs of transactions", {
         await count();
         if (seen.length > 4) return;
         await kv.outsideTransaction(() => notes.put("a", { tags: [1, 2] }));
-        await kv.increment("edits/visits");
+        await kv.outsideTransaction(() => kv.increment("edits/visits"));
       });
       assertEquals(seen, [5, 4, 4, 2]);
     },

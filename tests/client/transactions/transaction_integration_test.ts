@@ -48,7 +48,7 @@ async function attemptsOf(
   let attempts = 0;
   await kv.transaction(async (tx) => {
     await read(tx);
-    if (++attempts === 1) await disturb();
+    if (++attempts === 1) await kv.outsideTransaction(disturb);
     tx.put("result", "");
   });
   return attempts;
@@ -121,9 +121,9 @@ clientSteps("transactions", {
     await next();
     const seen = await kv.transaction(async (tx) => {
       const a = await tx.get("a");
-      if (state === 1) await next();
+      if (state === 1) await kv.outsideTransaction(next);
       const b = await tx.get("b").catch(() => null);
-      if (b !== null) await next();
+      if (b !== null) await kv.outsideTransaction(next);
       const c = await tx.get("c").catch(() => null);
       return [a, b, c].map((one) => one?.text());
     });

@@ -83,7 +83,7 @@ clusterTest(
       2,
     );
     assertEquals(await rankingOf(results), ["eve", "dan"]);
-    await cli.prints(`revert --prefix r/ --revision ${revision}`);
+    await cli.prints(`revert --until 0s --prefix r/ --revision ${revision}`);
     assertEquals(await rankingOf(results), RANKING);
 
     for (const index of await kv.indexes.list()) await kv.indexes.drop(index);

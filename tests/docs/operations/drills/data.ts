@@ -84,7 +84,7 @@ const KEYS: Drill[] = [
     ) => [inEvents(`get ${name}/1 --revision 2`), /REVISION_COMPACTED/]),
   },
   {
-    line: inOrders("revert a --revision 2"),
+    line: inOrders("revert --until 0s a --revision 2"),
     before: [ORDERS, inOrders("put a old"), inOrders("put a new")],
     fills: "node1",
     after: [[inOrders("get a"), /^old/]],
