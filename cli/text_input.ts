@@ -1,17 +1,12 @@
 /**
  * Reads the text files that people give to commands, piece by piece, and names the place of a
- * mistake. A file is UTF-8, may begin with a byte order mark, and ends its lines with LF, CRLF or
- * CR.
+ * mistake. A file is UTF-8 unless the user names its encoding. It may begin with a byte order mark,
+ * and ends its lines with LF, CRLF or CR.
  *
  * @module
  */
 
-import { Buffer } from "node:buffer";
-import {
-  countLineEnds,
-  decodeTextFile,
-  LINE_END,
-} from "../base/encoding/text.ts";
+import { countLineEnds, LINE_END } from "../base/encoding/text.ts";
 import { withoutByteOrderMark } from "../base/encoding/utf8.ts";
 import { KIB, LIMITS } from "../base/limits.ts";
 import { CommandError } from "./exit.ts";
@@ -21,9 +16,6 @@ import { CommandError } from "./exit.ts";
  * `\u0000`, and room for the other fields.
  */
 export const LINE_CHARACTERS_MAX = 6 * LIMITS.commandBytesMax + 64 * KIB;
-
-const NOT_TEXT =
-  "not UTF-8 text. If the file is compressed, unpack it. If it is a workbook, UTF-16 or Windows-1252, save it as UTF-8";
 
 /** A mistake in one line of a file. {@linkcode inFile} adds the name of the file. */
 export class LineError extends CommandError {
@@ -70,46 +62,50 @@ export function checkLength(text: string, line: number): void {
 /**
  * Decodes a stream of bytes. No piece ends within a character, or between CR and LF.
  *
+ * @param encoding A name for `TextDecoder`, from a command that has the flag `--encoding`.
  * @throws {LineError} if the bytes aren't text.
  */
 export async function* readText(
   chunks: AsyncIterable<Uint8Array>,
+  encoding?: string,
 ): AsyncGenerator<string, void, undefined> {
-  let rest: Uint8Array = new Uint8Array();
-  let line = 1;
+  // Only the strict decoder tells a mistake from a real U+FFFD, and only the other shows its place.
+  const strict = new TextDecoder(encoding, { fatal: true });
+  // Deno 2.9.11 would take U+FEFF for a byte order mark at the start of later chunks, too.
+  const lenient = new TextDecoder(encoding, { ignoreBOM: true });
   let isFirst = true;
-  const decode = (bytes: Uint8Array) => {
-    const text = decodeTextFile(bytes) ?? refuseBytes(bytes, line);
-    line += countLineEnds(text);
-    const piece = isFirst ? withoutByteOrderMark(text) : text;
-    isFirst &&= text === "";
+  let line = 1;
+  let heldBack = "";
+  const decode = (chunk?: Uint8Array) => {
+    const stream = chunk !== undefined;
+    const decoded = heldBack + lenient.decode(chunk, { stream });
+    const text = isFirst ? withoutByteOrderMark(decoded) : decoded;
+    isFirst &&= decoded === "";
+    let mistakeAt = text.indexOf("\0");
+    try {
+      strict.decode(chunk, { stream });
+    } catch {
+      mistakeAt = text.search(/[\0\ufffd]|$/);
+    }
+    if (mistakeAt >= 0) {
+      line += countLineEnds(text.slice(0, mistakeAt));
+      throw new LineError(line, notTextCause(encoding));
+    }
+    heldBack = stream && text.endsWith("\r") ? "\r" : "";
+    const piece = text.slice(0, text.length - heldBack.length);
+    line += countLineEnds(piece);
     return piece;
   };
-  for await (const chunk of chunks) {
-    const bytes = Buffer.concat([rest, chunk]);
-    const end = certainEndOf(bytes);
-    rest = bytes.subarray(end);
-    yield decode(bytes.subarray(0, end));
-  }
-  yield decode(rest);
+  for await (const chunk of chunks) yield decode(chunk);
+  yield decode();
 }
 
-/** Where the last character begins, if the next chunk may continue it; otherwise the length. */
-function certainEndOf(bytes: Uint8Array): number {
-  const { length } = bytes;
-  if (bytes[length - 1] === 0x0d) return length - 1;
-  // A character has at most four bytes. Its first byte is from 0xc0, and the others from 0x80.
-  for (let at = length - 1; at >= length - 3 && bytes[at]! >= 0x80; at--) {
-    if (bytes[at]! >= 0xc0) return at;
-  }
-  return length;
-}
-
-function refuseBytes(bytes: Uint8Array, firstLine: number): never {
-  // The end of a line is never part of another character, so lines can be checked one by one.
-  const at = Buffer.from(bytes).toString("latin1").split(LINE_END)
-    .findIndex((line) => decodeTextFile(Buffer.from(line, "latin1")) === null);
-  throw new LineError(firstLine + at, NOT_TEXT);
+function notTextCause(encoding: string | undefined): string {
+  const advice = encoding === undefined
+    ? "If it is a workbook, UTF-16 or Windows-1252, save it as UTF-8"
+    : "If it is a workbook, save it as CSV. Otherwise, name its encoding, as in --encoding windows-1252 or --encoding utf-16le";
+  const name = encoding?.toUpperCase() ?? "UTF-8";
+  return `not ${name} text. If the file is compressed, unpack it. ${advice}`;
 }
 
 /**

@@ -140,7 +140,7 @@ export const importing = command({
   about: "store an export, JSON records or CSV rows",
   details: [
     "By default, FILE has the lines of dkv export, with key, value and perhaps expiresAt. Other fields are refused. --old-prefix and --prefix move the keys.",
-    "With --prefix alone, each JSON line, or each element of a JSON array, is a record. With --csv, each row is one. Its key is P followed by the value of FIELD, or else by its number. Texts stay texts, unless --number, --boolean or --date names their field. A name with a dot becomes a nested field.",
+    "With --prefix alone, each JSON line, or each element of a JSON array, is a record. With --csv, each row is one. Its key is P followed by the value of FIELD, or else by its number. Texts stay texts, unless --number, --boolean or --date names their field. JSON keeps its names; a column with a dot in its name becomes a nested field.",
     "Import an export into a new cluster before anything else uses it: a database in which no key was ever written continues after the revisions of the export, so that fencing tokens of locks don't recur. Any other database keeps its revisions and its history.",
     "The whole input is checked first: if a line is invalid or too large, two records have the same key, or an export fails its checksum, nothing is imported. --resume continues an interrupted import; its progress is in FILE.progress. Standard input, -, is first copied to a temporary file.",
     "Indexes follow the keys. If a record would be a duplicate in a unique index at the end, the command leaves that record out, names it, and exits with 1.",

@@ -8,7 +8,11 @@
  */
 
 import { CsvError, type Options, parse } from "csv-parse/sync";
-import { countLineEnds, shortened } from "../../base/encoding/text.ts";
+import {
+  countLineEnds,
+  LINE_END,
+  shortened,
+} from "../../base/encoding/text.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { LineError } from "../text_input.ts";
 import { DELIMITERS } from "./flags.ts";
@@ -20,6 +24,7 @@ export interface CsvForm {
   readonly delimiter?: keyof typeof DELIMITERS | undefined;
   readonly "header-line"?: number | undefined;
   readonly unquoted?: boolean;
+  readonly "relax-quotes"?: boolean;
 }
 
 /** The options of csv-parse for one file. */
@@ -29,7 +34,6 @@ export interface Dialect extends Options {
    * then refuses a row with a second cell, instead of reading the row as one text.
    */
   readonly delimiter: string[];
-  readonly from_line: number;
 }
 
 /** The field for a first column without a name, in which pandas and R write the names of rows. */
@@ -42,8 +46,6 @@ const OPTIONS = {
   skip_empty_lines: true,
   // Spreadsheets save empty rows of any width. The caller checks the width of the other rows.
   relax_column_count: true,
-  // A quote inside a cell is text, as in `27" wide`.
-  relax_quotes: true,
   max_record_size: LIMITS.commandBytesMax,
 } satisfies Options;
 /**
@@ -62,23 +64,36 @@ export function namesOf(cells: readonly (string | null)[]): string[] {
 }
 
 /**
- * @param head The beginning of the file.
+ * @param head The beginning of the file, with its title.
  * @throws {LineError} if the header doesn't show the delimiter, or lacks the column of the key.
  */
 export function dialectOf(head: string, form: CsvForm): Dialect {
   if (head.trim() === "") throw new LineError(1, EMPTY_INPUT);
-  const { key, delimiter: given, "header-line": from_line = 1 } = form;
-  const base = { ...OPTIONS, from_line, quote: form.unquoted ? null : '"' };
+  const { key, delimiter: given, "header-line": firstLine = 1 } = form;
+  const base = { ...OPTIONS, quote: form.unquoted ? null : '"' };
+  const table = withoutTitle(head, form);
+  // With a wrong delimiter, the quotes of a correct header are misplaced.
   const header = (options: Options) =>
-    headerOf(head, { ...base, trim: true, ...options });
+    headerOf(table, { ...base, trim: true, relax_quotes: true, ...options });
   const all = given ? [DELIMITERS[given]] : Object.values(DELIMITERS);
   const delimiter = key === undefined
     ? delimitersWithoutKey(all, header)
     : delimiterForKey(key, { all, header });
-  if (delimiter.length === 0) throw headerError(head, { key, from_line });
+  if (delimiter.length === 0) throw headerError(table, { key, firstLine });
   const trim = header({ delimiter }).join() !==
     header({ delimiter, trim: false }).join();
-  return { ...base, delimiter, trim };
+  return { ...base, delimiter, trim, relax_quotes: !!form["relax-quotes"] };
+}
+
+/**
+ * The text from `--header-line` on. The option `from_line` of csv-parse would parse the title, too,
+ * and refuse its quotes.
+ */
+export function withoutTitle(head: string, form: CsvForm): string {
+  const { "header-line": line = 1 } = form;
+  if (line === 1) return head;
+  const [end] = head.matchAll(LINE_END).drop(line - 2);
+  return end ? head.slice(end.index + end[0].length) : "";
 }
 
 /** The first delimiter with which the header has the column of the key, or none. */
@@ -129,11 +144,10 @@ function headerOf(head: string, options: Options): readonly string[] {
 }
 
 function headerError(
-  head: string,
-  { key, from_line }: { key: string | undefined; from_line: number },
+  table: string,
+  { key, firstLine }: { key: string | undefined; firstLine: number },
 ): LineError {
-  const rest = head.split(/\r\n?|\n/).slice(from_line - 1).join("\n");
-  const [, above = "", header = ""] = rest.match(/^([\s,;]*)(.*)/) ?? [];
+  const [, above = "", header = ""] = table.match(/^([\s,;]*)(.*)/) ?? [];
   const shown = JSON.stringify(shortened(header, 100));
   const cause = key === undefined
     ? `the header doesn't show what separates the cells: ${shown}. Pass --delimiter with ${
@@ -141,7 +155,7 @@ function headerError(
     }`
     : `the header has no column ${key}, which --key names: ${shown}. The first row must name the columns, with commas, semicolons, tabs or | between them. ${NUMBERING_ADVICE}`;
   return new LineError(
-    from_line + countLineEnds(above),
+    firstLine + countLineEnds(above),
     `${cause}. ${TITLE_ADVICE}`,
   );
 }

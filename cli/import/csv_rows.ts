@@ -1,18 +1,21 @@
 /**
  * Splits a CSV file (RFC 4180) into rows for `csv_records.ts`, with the package csv-parse. This
- * module adds the exact line of each row, for errors and for resuming an import, and refuses
- * misplaced quotes that the lenient options of csv-parse would accept.
+ * module adds the exact line of each row, for errors and for resuming an import.
  *
  * @module
  */
 
-import { Buffer } from "node:buffer";
 import { CsvError, type InfoField, Parser } from "csv-parse";
 import { countLineEnds } from "../../base/encoding/text.ts";
 import { KIB } from "../../base/limits.ts";
 import { CommandError } from "../exit.ts";
 import { LineError } from "../text_input.ts";
-import { type CsvForm, type Dialect, dialectOf } from "./csv_dialect.ts";
+import {
+  type CsvForm,
+  type Dialect,
+  dialectOf,
+  withoutTitle,
+} from "./csv_dialect.ts";
 
 export interface Row {
   /** The line in which the row begins. */
@@ -33,6 +36,14 @@ const HEAD_CHARACTERS_MAX = 256 * KIB;
 /** Four times the columns of a spreadsheet. csv-parse's limit on a row counts no empty cells. */
 const CELLS_MAX = 65_536;
 
+/**
+ * `relax_quotes` also accepts text after a closing quote, and puts the opening quote back. So a
+ * forgotten quote would join two rows into such a cell.
+ */
+const JOINED = /^".*[\r\n]/s;
+/** After padding, a quote may have been meant to open the cell. */
+const PADDED = /^\s+"/;
+
 const UNQUOTED_ADVICE = "If the file doesn't quote its cells, pass --unquoted";
 const MISPLACED_QUOTE =
   `a double quote is misplaced. Write a quoted cell that contains one as "5"" disk". ${UNQUOTED_ADVICE}`;
@@ -40,6 +51,8 @@ const MISPLACED_QUOTE =
 const CAUSES: Readonly<Record<string, string>> = {
   CSV_QUOTE_NOT_CLOSED:
     `a cell begins with a double quote that nothing closes. ${UNQUOTED_ADVICE}`,
+  INVALID_OPENING_QUOTE:
+    `a cell has a double quote, but doesn't begin with one. If the quote is text, as in 27" wide, pass --relax-quotes`,
   CSV_MAX_RECORD_SIZE: "the row is longer than any value that can be stored",
 };
 
@@ -55,15 +68,15 @@ export async function* readRows(
 ): AsyncGenerator<{ dialect: Dialect; rows: Row[] }, void, undefined> {
   let parser: RowParser | undefined;
   let head = "";
-  const start = () => new RowParser(dialectOf(head, options), options);
+  const start = () =>
+    (parser = new RowParser(dialectOf(head, options), options))
+      .add(withoutTitle(head, options));
   for await (const piece of pieces) {
     if (parser !== undefined) yield await parser.add(piece);
-    else if ((head += piece).length > HEAD_CHARACTERS_MAX) {
-      yield await (parser = start()).add(head);
-    }
+    else if ((head += piece).length > HEAD_CHARACTERS_MAX) yield await start();
   }
-  if (parser === undefined) yield await (parser = start()).add(head);
-  yield await parser.add(null);
+  if (parser === undefined) yield await start();
+  yield await parser!.add(null);
 }
 
 /** Gives pieces of text to csv-parse, and numbers the rows. */
@@ -79,26 +92,18 @@ class RowParser {
   #isCellWritten = false;
   /** The lines before the current row, without the empty lines that csv-parse has counted. */
   #earlierLines: number;
-  /** Where the current cell begins in the file, without the empty lines since the last cell. */
-  #cellStartBytes = 0;
-  /** The count of empty lines at the last cell. */
-  #emptyLines = 0;
 
   constructor(dialect: Dialect, options: RowOptions) {
     this.#dialect = dialect;
     this.#nulls = options.null ?? [];
     this.#lastLine = options["last-line"] ?? Infinity;
-    this.#earlierLines = dialect.from_line - 1;
+    this.#earlierLines = (options["header-line"] ?? 1) - 1;
     this.#parser = new Parser({
       ...dialect,
       cast: (text, info) => this.#cellOf(text, info),
+      // Without a result, the row stays out of the stream's buffer.
+      on_record: (cells) => void this.#take(cells),
     });
-    // Takes each row in place of the stream's buffer, while `info` still describes that row. The
-    // option `on_record` could do that, too, but copies `info` twice for each row.
-    this.#parser.push = (cells: Row["cells"] | null) => {
-      if (cells !== null) this.#take(cells);
-      return true;
-    };
     // The callbacks of `write` and `end` get the same error.
     this.#parser.on("error", () => {});
   }
@@ -132,36 +137,16 @@ class RowParser {
     return this.#line > this.#lastLine;
   }
 
-  #cellOf(text: string, info: InfoField): string | null {
-    const { quoting, index, bytes, empty_lines } = info;
+  #cellOf(text: string, { quoting, index }: InfoField): string | null {
     if (index >= CELLS_MAX) {
       throw new CommandError(`the row has more than ${CELLS_MAX} cells`);
     }
-    // `#earlierLines` began with all lines above the header. csv-parse counts the empty ones among
-    // them, too, so they are taken out once, at the first cell.
-    if (this.#cellStartBytes === 0 && this.#dialect.from_line > 1) {
-      this.#earlierLines -= empty_lines;
-    }
-    // The length of this cell in the file, with its quotes.
-    const writtenBytes = bytes - this.#cellStartBytes -
-      "\r\n".length * (empty_lines - this.#emptyLines);
-    this.#emptyLines = empty_lines;
-    this.#cellStartBytes = bytes + 1;
-    this.#isCellWritten = quoting || text.trim() !== "";
-    if (quoting) {
-      // `relax_quotes` also accepts text after a closing quote, and puts the opening quote back. A
-      // forgotten quote would then join two rows. Such a cell is recognized by its length: in the
-      // file, it is at least four quotes shorter than its text would be if it were properly quoted.
-      const isBroken = text.startsWith('"') &&
-        writtenBytes + 4 <=
-          Buffer.byteLength(`"${text.replaceAll('"', '""')}"`);
-      if (isBroken) throw new CommandError(MISPLACED_QUOTE);
-      return text;
-    }
-    // After padding, a quote may have been meant to open the cell.
-    if (this.#dialect.quote && /^\s+"/.test(text)) {
+    const { relax_quotes, quote } = this.#dialect;
+    if (relax_quotes && quote && (quoting ? JOINED : PADDED).test(text)) {
       throw new CommandError(MISPLACED_QUOTE);
     }
+    this.#isCellWritten = quoting || text.trim() !== "";
+    if (quoting) return text;
     const isNull = text === "" ||
       (this.#columns > 0 && this.#nulls.includes(text));
     return isNull ? null : text;
@@ -177,6 +162,5 @@ class RowParser {
       this.#columns ||= cells.length;
     }
     this.#earlierLines += 1 + countLineEnds(cells.join());
-    this.#cellStartBytes = this.#parser.info.bytes;
   }
 }

@@ -5,7 +5,15 @@
  * @module
  */
 
-import { choice, number, repeated, text, toggle, valued } from "../flags.ts";
+import {
+  choice,
+  invalid,
+  number,
+  repeated,
+  text,
+  toggle,
+  valued,
+} from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
 import { PATIENT_FLAGS } from "../transfer.ts";
 
@@ -25,11 +33,26 @@ export const READING_FLAGS = {
   number: repeated("A,B", "fields that have numbers"),
   boolean: repeated("A,B", "fields that have true and false"),
   date: repeated("A,B", "fields that have days or times"),
-  decimal: choice("MARK", "point or comma, in these numbers", [
+  decimal: choice("MARK", "point or comma; the other may separate thousands", [
     "point",
     "comma",
   ]),
+  "date-order": choice(
+    "ORDER",
+    "dmy, mdy or ymd, for days such as 04/03/2026",
+    [
+      "dmy",
+      "mdy",
+      "ymd",
+    ],
+  ),
+  "first-year": number("a year with two digits is N or later", {
+    min: 1000,
+    max: 9900,
+  }),
   zone: text("NAME", "zone of days and times without one, such as UTC"),
+  null: repeated("TEXT", "a value that means null, such as NA"),
+  encoding: valued("NAME", "such as windows-1252; default: utf-8", encodingOf),
   csv: toggle("the file is CSV, with a header"),
   delimiter: choice(
     "NAME",
@@ -40,8 +63,8 @@ export const READING_FLAGS = {
     min: 1,
   }),
   "last-line": number("CSV: the table ends in line N, above notes", { min: 1 }),
-  null: repeated("TEXT", "CSV: a cell that means null, such as NA"),
   unquoted: toggle("CSV: double quotes are ordinary characters"),
+  "relax-quotes": toggle("CSV: a cell without quotes may contain one"),
   "old-prefix": valued("P", "move an export's keys from P to --prefix", String),
 };
 
@@ -54,3 +77,12 @@ export const IMPORT_FLAGS = {
 };
 
 export type ImportInvocation = Invocation<typeof IMPORT_FLAGS>;
+
+/** The standard name of an encoding that `TextDecoder` knows. */
+function encodingOf(label: string, flag: string): string {
+  try {
+    return new TextDecoder(label).encoding;
+  } catch {
+    throw invalid(flag, "an encoding such as windows-1252 or utf-16le", label);
+  }
+}

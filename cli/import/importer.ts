@@ -45,13 +45,19 @@ import { FIELD_TYPES } from "./typed_values.ts";
 const LATER_REVISIONS = 1_000_000_000;
 /** The revision of a database or shard in which no key was ever written. */
 const UNUSED_REVISION = 1;
+const OF_DATES = ["zone", "date-order", "first-year"] as const;
 
 /** Resolves with the exit code. */
 export async function runImport(cli: ImportInvocation): Promise<number> {
   const [path] = cli.expect("FILE");
-  const { resume: isResumed, "skip-lines": skipped } = cli.flags;
+  const { resume: isResumed, "skip-lines": skipped, encoding } = cli.flags;
   const format = formatOf(cli);
-  const source = new ImportSource(path, { isResumed, skipped, format });
+  const source = new ImportSource(path, {
+    isResumed,
+    skipped,
+    format,
+    encoding,
+  });
   using stop = new StopSignals();
   let signals = 0;
   stop.onSignal((signal) => {
@@ -120,14 +126,15 @@ function formatOf(cli: ImportInvocation): Format {
     "array",
     ...FIELD_TYPES,
     "decimal",
-    "zone",
+    "null",
+    ...OF_DATES,
   ] as const;
   const ofCsv = [
     "delimiter",
     "header-line",
     "last-line",
-    "null",
     "unquoted",
+    "relax-quotes",
   ] as const;
   if (csv) cli.refuse(["array"], "can't be combined with --csv");
   else cli.refuse(ofCsv, "requires --csv");
@@ -148,7 +155,7 @@ function formatOf(cli: ImportInvocation): Format {
     return exportLines({ isUnverified, move: { from, to: prefix } });
   }
   cli.refuse(["unverified"], "with --prefix requires --old-prefix P");
-  if (cli.flags.date.length === 0) cli.refuse(["zone"], "requires --date");
+  if (cli.flags.date.length === 0) cli.refuse(OF_DATES, "requires --date");
   const options = { ...cli.flags, prefix, zone: zoneOf(cli.flags.zone) };
   return csv ? csvRecords(options) : jsonRecords(options);
 }

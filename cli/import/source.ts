@@ -33,6 +33,7 @@ interface FileVersion {
 export class ImportSource {
   readonly path: string;
   readonly #format: Format;
+  readonly #encoding: string;
   /** Null for a pipe. */
   readonly #file: FileVersion | null;
   /**
@@ -60,10 +61,11 @@ export class ImportSource {
   /** @throws {UsageError | CommandError} if the options don't fit the file. */
   constructor(
     path: string,
-    { isResumed, skipped, format }: {
+    { isResumed, skipped, format, encoding = "utf-8" }: {
       isResumed: boolean;
       skipped: number | undefined;
       format: Format;
+      encoding?: string | undefined;
     },
   ) {
     if (skipped !== undefined && isResumed) {
@@ -75,6 +77,7 @@ export class ImportSource {
     }
     this.path = path;
     this.#format = format;
+    this.#encoding = encoding;
     this.#skipped = skipped ?? 0;
     if (!isResumed) return;
     const { line, target, bytes, modifiedMs } = readProgress(path);
@@ -116,7 +119,8 @@ export class ImportSource {
     take: (record: ImportedRecord) => Promise<void> | void,
   ): Promise<void> {
     return inFile(this.path, async () => {
-      const batches = this.#format(readText(this.#bytes()), this.#skipped);
+      const text = readText(this.#bytes(), this.#encoding);
+      const batches = this.#format(text, this.#skipped);
       let lastLine = this.takenLine = 0;
       for await (const records of batches) {
         for (const record of records) {

@@ -6,6 +6,7 @@ import {
   LINE_CHARACTERS_MAX,
   LineError,
   readLines,
+  readText,
 } from "../../cli/text_input.ts";
 import { chunksOf } from "./import/reading.ts";
 
@@ -45,4 +46,30 @@ Deno.test("text_input: an error names the line that is too long or not UTF-8", a
   const long = `\n${" ".repeat(LINE_CHARACTERS_MAX + 1)}`;
   const error = await assertRejects(() => read(long, 1 << 20), LineError);
   assertMatch(error.message, /^2: longer than \d+ characters$/);
+});
+
+Deno.test("text_input: a named encoding is read in any chunks, and a refusal names the flag", async () => {
+  const text = "id\r\nBäckerei 😀\r\n", utf16 = Buffer.from(text, "utf16le");
+  for (const size of [1, 3, 100]) {
+    const decoded = async (bytes: Uint8Array, encoding: string) =>
+      (await Array.fromAsync(readText(chunksOf(bytes, size), encoding)))
+        .join("");
+    const marked = Buffer.from(`\ufeff${text}`, "utf16le");
+    assertEquals(await decoded(marked, "utf-16le"), text);
+    assertEquals(await decoded(Buffer.from("\ufffd"), "utf-8"), "\ufffd");
+    const western = Buffer.from("a\r\n\xe4 \x80", "latin1");
+    assertEquals(await decoded(western, "windows-1252"), "a\r\nä €");
+    for (
+      const [bytes, encoding, message] of [
+        [western, "utf-8", /^2: not UTF-8 .*--encoding windows-1252/],
+        [utf16, "windows-1252", /^1: not WINDOWS-1252 .*--encoding utf-16le/],
+      ] as const
+    ) {
+      const error = await assertRejects(
+        () => decoded(bytes, encoding),
+        LineError,
+      );
+      assertMatch(error.message, message);
+    }
+  }
 });

@@ -389,7 +389,7 @@ async function tables(dkv: CommandLine, cluster: TestCluster) {
       "--key id",
       "--csv",
       "--number at",
-      "--prefix t/ --key id --null NA",
+      "--prefix t/ --key id --unquoted",
       "--prefix t/ --key id --old-prefix a/",
     ]
   ) await dkv.exits(`import ${json} ${flags}`, 2, /requires|combined/);

@@ -115,20 +115,21 @@ Deno.test("csv_records: a cell that could be read in two ways is refused", async
     ['id,v\n1,"1,000"', /^2: v has a comma/],
     ["id,v\n1,19,99", /^2: the row has 3 cells.*decimal comma/],
     ["id;v\n1;1.234", /^2: v has a point that may separate thousands/],
-    ["id;v\n1;1.234,5", /^2: v is not a plain number/],
+    ["id;v\n1;1.234,5", /^2: v has a comma.*pass --decimal comma\./],
+    ["id;v\n1;1,234.5", /^2: v has a comma.*pass --decimal point\./],
     ["id;v\n1;5 €", /^2: v is not a plain number/],
     ["id;v\n1;1e999", /^2: v is too large/],
     ["id;V\n1;1", /^1: the header has no column v, which --number names/],
   ]);
   await assertRefused(csv({ number: ["v"], decimal: "comma" }), [
-    ["id;v\n1;1.234", /^2: v has a point/],
+    ["id;v\n1;1.23", /^2: v doesn't fit --decimal comma, but --decimal point/],
   ]);
   await assertRefused(csv({ boolean: ["v"] }), [[
     "id,v\n1,x",
     /^2: v is not true/,
   ]]);
   await assertRefused(csv({ date: ["v"] }), [
-    ["id,v\n1,04/03/2031", /^2: v is not a day/],
+    ["id,v\n1,04/03/2031", /^2: v doesn't show the order.*--date-order/],
     ["id,v\n1,2031-03-04 10:15", /^2: v is not a day.*with its zone.*--zone/],
     ["id,v\n1,2031-11-31", /^2: v is a time that doesn't exist/],
   ]);
@@ -157,12 +158,24 @@ Deno.test("csv_records: a table of another shape is refused", () =>
     ['id,v\n\n1,"5" disk"', /^3: a double quote is misplaced.*--unquoted/],
     ['id,v\n1,"a\n2,"b"', /^2: a double quote is misplaced/],
     ['v,id\r\n\r\n"a""" b,1', /^3: a double quote is misplaced/],
-    ['id,v\n1, "a"', /^2: a double quote is misplaced/],
+    ['id,v\n1, "a"', /^2: a cell has a double quote/],
+    ['id,v\n1,27" wide', /^2: a cell has a double quote.*--relax-quotes/],
     [`id,v\n1${",".repeat(70_000)}`, /^2: the row has more than 65536 cells/],
     ["id,a.b,a\n", /^1: the names "a.b" and "a" collide/],
     ["id,No.,No\n", /^1: the names "No." and "No" collide/],
     ['id,v\n1,"a\n2,b\n', /^2: a cell begins with a double quote/],
   ]));
+
+Deno.test("csv_records: relaxed quotes don't join rows", () =>
+  assertRefused(csv({ "relax-quotes": true }), [
+    ['id,v\n1,"a\n2,"b"', /^2: a double quote is misplaced/],
+    ['id,v\n1, "a"', /^2: a double quote is misplaced/],
+  ]));
+
+Deno.test("csv_records: a word for null counts in a typed column, even with quotes", async () => {
+  const options = { number: ["v"], null: ["n/a"] };
+  assertEquals(await converted(options, ['"n/a"', '"1"']), ["null", "1"]);
+});
 
 Deno.test("csv_records: a table arrives as psql has written it", async () => {
   const cell = fc.option(fc.string({ unit: fc.constantFrom(...'",;\r\n aü') }));
@@ -195,7 +208,11 @@ Deno.test("csv_records: tables arrive as people publish them", async () => {
       'id,NA,v\na,NA,"NA"',
       '2 u/a {"id":"a","NA":null,"v":"NA"}',
     ],
-    [{}, 'id\tv\na\t27" wide', '2 u/a {"id":"a","v":"27\\" wide"}'],
+    [
+      { "relax-quotes": true },
+      'id\tv\n"a"\t27" wide',
+      '2 u/a {"id":"a","v":"27\\" wide"}',
+    ],
     [
       { unquoted: true },
       'id\tv\na\t"Al" B',
@@ -203,7 +220,7 @@ Deno.test("csv_records: tables arrive as people publish them", async () => {
     ],
     [
       { "header-line": 3 },
-      "Guests\r\n\r\nid|v\r\na|b",
+      '"Guests" of "May\r\n\r\nid|v\r\na|b',
       '4 u/a {"id":"a","v":"b"}',
     ],
     [

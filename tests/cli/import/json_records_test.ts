@@ -21,12 +21,10 @@ Deno.test("json_records: lines, arrays and indented objects give the same record
     fc.oneof(
       fc.jsonValue({
         depthSize: "large",
-        stringUnit: fc.constantFrom(...'{}[]":,\\a'),
+        stringUnit: fc.constantFrom(...'{}[]":,\\a.'),
       }),
       texts,
-    )
-      // An empty name would be replaced.
-      .filter((value) => !JSON.stringify(value).includes('"":')),
+    ),
     { minLength: 1, maxLength: 4 },
   );
   await fc.assert(fc.property(values, async (values) => {
@@ -111,11 +109,6 @@ Deno.test("json_records: an error names the line and the cause", () =>
     ["\n", /^1: the input is empty/],
     ['[{"id":1},{"id":2,},{"id":3}]', /^1: not JSON.* \(record 2\)$/],
     ['{"id":1}{"Id":2}', /^1: has no field id.* \(record 2\)$/],
-    ['{"id":1,"a":1,"a.b":2}', /^1: the names "a" and "a.b" collide/],
-    [
-      `{"id":1,"a":${"[".repeat(200)}{".":1}${"]".repeat(200)}}`,
-      /^1: a field is more than 100/,
-    ],
     [
       '{"n":[1],"a":{"the rows":[\n{"id":1},\n{"id":2}]}}',
       /^1: has no field id.*--array 'a.the rows'$/,
@@ -124,11 +117,31 @@ Deno.test("json_records: an error names the line and the cause", () =>
     ["id,name\n1,Ann", /^1: not a JSON object.*--csv/],
   ]));
 
-Deno.test("json_records: a path reaches every stored field", async () => {
-  const text =
-    '{"id":1,"p.net":1.50,"l":[{"a\\u002eb":"c.d"}],"p.tax":{ "x": 1 },"":2}';
-  assertEquals(await recordsOf(USERS, text), [
-    '1 user/1 {"id":1,"p":{"net":1.50,"tax":{ "x": 1 }},"l":[{"a":{"b":"c.d"}}],"_":2}',
+Deno.test("json_records: names stay as they are, and an option reaches those with dots", async () => {
+  const record = (net: string) =>
+    `{"id":1,"ann@example.com":{".env":1,"":2},"p.net":${net},"p":{"net":${net}}}`;
+  assertEquals(await recordsOf(USERS, record('"1"')), [
+    `1 user/1 ${record('"1"')}`,
+  ]);
+  assertEquals(await recordsOf(json({ number: ["p.net"] }), record('"1"')), [
+    `1 user/1 ${record("1")}`,
+  ]);
+});
+
+Deno.test("json_records: a word for null replaces values, but no name and no part of a value", async () => {
+  const format = json({ null: ["NaN", "-999", "é"], number: ["n"] });
+  const kept = '"NaN":{"$numberDouble":"NaN"},"t":"NaN!","o":{ }';
+  const text = `{"id":1,"n":"NaN","l":[-999,{"a":"\\u00e9"}],${kept}}`;
+  assertEquals(await recordsOf(format, text), [
+    `1 user/1 {"id":1,"n":null,"l":[null,{"a":null}],${kept}}`,
+  ]);
+  await assertRefused(format, [
+    ['{"id":"NaN"}', /^1: id is a word of --null/],
+    ['{"id":1,"n":"NA"}', /^1: n is not a plain number.*--null TEXT/],
+    [
+      `{"id":1,"a":${"[".repeat(200)}"NaN"${"]".repeat(200)}}`,
+      /^1: a field is more than 100/,
+    ],
   ]);
 });
 

@@ -1,0 +1,82 @@
+/**
+ * Reads the numbers of an imported file, as banks and spreadsheets of any country write them.
+ *
+ * @module
+ */
+
+import { CommandError } from "../exit.ts";
+
+const MARKS = { point: ".", comma: "," } as const;
+type Decimal = keyof typeof MARKS;
+
+export interface NumberStyle {
+  /** Undefined if the user hasn't said it. A number then has no separators of thousands. */
+  readonly decimal?: Decimal | undefined;
+  /** True if the file may come from a country in which a point separates thousands. */
+  readonly mayHaveThousands: boolean;
+}
+
+/** The minus of `−5`, of `5-`, and of the accountants' `(5)`. */
+const NEGATIVE = /^[-−](.*)$|^(.*)[-−]$|^\((.*)\)$/;
+const PLAIN = /^(?=\.?\d)(\d*)(\.\d+)?(e[+-]?\d+)?$/i;
+/** Groups of three digits, or in India of two before the last, with one kind of separator. */
+const GROUPED =
+  /^(?:[1-9]\d{0,2}([.,'’ \u00a0\u202f])(?:\d{3}\1)*|[1-9]\d?(,)(?:\d\d,)+)\d{3}(?!\d)/;
+/** Where people write a decimal comma, `1.234` is a thousand times as much as elsewhere. */
+const MAY_HAVE_THOUSANDS = /^[1-9]\d{0,2}\.\d{3}$/;
+/** No double has more digits before its point. It keeps {@linkcode GROUPED} from a long search. */
+const WHOLE_CHARACTERS_MAX = 500;
+
+/**
+ * The JSON of a number, with all its digits, also beyond the precision of a double. Null if the
+ * text is no number in any style.
+ *
+ * @throws {CommandError} whose message follows the name of the field.
+ */
+export function numberJson(
+  text: string,
+  { decimal, mayHaveThousands }: NumberStyle,
+): string | null {
+  const negated = NEGATIVE.exec(text)?.slice(1).join("");
+  const digits = negated ?? text.replace(/^\+/, "");
+  if (!decimal && mayHaveThousands && MAY_HAVE_THOUSANDS.test(digits)) {
+    throw new CommandError(
+      "has a point that may separate thousands. If it does, pass --decimal comma, and otherwise --decimal point",
+    );
+  }
+  const json = decimal ? jsonWith(digits, decimal) : plainJson(digits);
+  if (json === null) return refuseOtherStyle(digits, decimal);
+  if (Number(json) === Infinity) {
+    throw new CommandError("is too large a number");
+  }
+  return negated === undefined ? json : `-${json}`;
+}
+
+/** @throws {CommandError} if the digits are a number with another `--decimal`. */
+function refuseOtherStyle(digits: string, given: Decimal | undefined): null {
+  const options = (["point", "comma"] as const)
+    .filter((decimal) => jsonWith(digits, decimal) !== null)
+    .map((decimal) => `--decimal ${decimal}`).join(" or ");
+  if (options === "") return null;
+  throw new CommandError(
+    given
+      ? `doesn't fit --decimal ${given}, but ${options}`
+      : `has a comma or a separator of thousands. Name the file's decimal mark: pass ${options}`,
+  );
+}
+
+function jsonWith(digits: string, decimal: Decimal): string | null {
+  const mark = MARKS[decimal];
+  const [grouped = ""] = GROUPED.exec(digits.slice(0, WHOLE_CHARACTERS_MAX)) ??
+    [];
+  const whole = grouped.includes(mark) ? "" : grouped;
+  const rest = digits.slice(whole.length);
+  if (decimal === "comma" && rest.includes(".")) return null;
+  return plainJson(whole.replace(/\D/g, "") + rest.replace(mark, "."));
+}
+
+function plainJson(digits: string): string | null {
+  const [, whole, fraction = "", power = ""] = PLAIN.exec(digits) ?? [];
+  if (whole === undefined) return null;
+  return (whole.replace(/^0+/, "") || "0") + fraction + power;
+}

@@ -1,0 +1,47 @@
+/** Amounts arrive as each country writes them, and a refusal names the option that helps. */
+
+import { assertEquals, assertThrows } from "@std/assert";
+import * as fc from "fast-check";
+import { CommandError } from "../../../cli/exit.ts";
+import { numberJson } from "../../../cli/import/written_numbers.ts";
+import "../../harness/seed.ts";
+
+function read(text: string, decimal?: "point" | "comma") {
+  return numberJson(text, { decimal, mayHaveThousands: true });
+}
+
+Deno.test("written_numbers: what Intl writes is read with its mark, and never misread without it", async () => {
+  const locales = [
+    ...["en-US", "en-IN", "de-CH"].map((name) => [name, "point"] as const),
+    ...["de-DE", "fr-FR", "sv-SE"].map((name) => [name, "comma"] as const),
+  ];
+  const amounts = fc.tuple(fc.integer(), fc.constantFrom(1, 100, 1000));
+  await fc.assert(fc.property(amounts, ([units, scale]) => {
+    for (const [locale, decimal] of locales) {
+      const text = (units / scale).toLocaleString(locale);
+      assertEquals(Number(read(text, decimal)), units / scale, text);
+      let unaided;
+      try {
+        unaided = read(text);
+      } catch (error) {
+        assertEquals(`${error}`.includes(`--decimal ${decimal}`), true, text);
+        continue;
+      }
+      assertEquals(Number(unaided), units / scale, text);
+    }
+  }));
+});
+
+Deno.test("written_numbers: a minus may follow, or be parentheses", () => {
+  assertEquals(read("1.249,50-", "comma"), "-1249.50");
+  assertEquals(read("(1,249.50)", "point"), "-1249.50");
+});
+
+Deno.test("written_numbers: a separator stands only between groups of digits", () => {
+  for (const text of ["1,2,3", "1 23", "1.234 567,8", "--1", "(-1)", "-"]) {
+    assertEquals([read(text, "point"), read(text, "comma")], [null, null]);
+  }
+  for (const text of ["49,50", "0,123", "1234,567", "1,2345"]) {
+    assertThrows(() => read(text, "point"), CommandError, "--decimal comma");
+  }
+});
