@@ -21,6 +21,7 @@ import { countParts, membersOf } from "../../proto/formats/json_text.ts";
 import { CommandError } from "../exit.ts";
 import { LINE_CHARACTERS_MAX, LineError } from "../text_input.ts";
 import { EMPTY_INPUT, errorAt, type Place } from "./format.ts";
+import { JsonScanner } from "./json_scanner.ts";
 import { arrayAdvice, onlyArray } from "./json_wrapper.ts";
 
 /**
@@ -143,13 +144,11 @@ class Splitter {
   #isInObject = false;
   /** The part of the open object that was in earlier pieces. */
   #head = "";
-  /** The open brackets of both kinds in that object. */
-  #depth = 0;
+  /** Follows that object. */
+  #scanner = new JsonScanner();
   /** Its last character outside of strings that isn't a space, and the line of that character. */
   #last = "";
   #lastLine = 0;
-  #isInString = false;
-  #isEscaped = false;
 
   add(piece: string): ObjectText[] {
     const objects: ObjectText[] = [];
@@ -207,39 +206,30 @@ class Splitter {
 
   /** True if the open object is broken, and this character can't belong to it. */
   #endsBefore(character: string): boolean {
-    if (character === "\n") return this.#isInString || this.#depth === 0;
-    if (
-      character !== "{" || this.#isInString || this.#lastLine === this.#line
-    ) return false;
+    const { isInString, depth } = this.#scanner;
+    if (character === "\n") return isInString || depth === 0;
+    if (character !== "{" || isInString || this.#lastLine === this.#line) {
+      return false;
+    }
     const last = this.#last;
     // In valid JSON, a `{` follows `:`, `[`, or a comma in an array. At depth 1, no array is open.
-    return last !== ":" && last !== "[" && (last !== "," || this.#depth === 1);
+    return last !== ":" && last !== "[" && (last !== "," || depth === 1);
   }
 
   /** Takes a character of the open object. True if the object ends with it. */
   #isLast(character: string): boolean {
-    if (this.#isEscaped) this.#isEscaped = false;
-    else if (this.#isInString) {
-      this.#isInString = character !== '"';
-      this.#isEscaped = character === "\\";
-    } else if (character > " ") {
-      this.#last = character;
-      this.#lastLine = this.#line;
-      if (character === '"') this.#isInString = true;
-      else if (character === "{" || character === "[") this.#depth++;
-      else if (character === "}" || character === "]") {
-        return --this.#depth <= 0;
-      }
-    }
-    return false;
+    if (!this.#scanner.take(character) || character <= " ") return false;
+    this.#last = character;
+    this.#lastLine = this.#line;
+    return (character === "}" || character === "]") && this.#scanner.depth <= 0;
   }
 
   #close(tail: string): ObjectText {
     const mayBeWrapper = this.#count === 1 && this.#arrayLine === 0;
     const object = { ...this.place, text: this.#head + tail, mayBeWrapper };
     this.#head = "";
-    this.#depth = 0;
-    this.#isInObject = this.#isInString = this.#isEscaped = false;
+    this.#scanner = new JsonScanner();
+    this.#isInObject = false;
     return object;
   }
 }

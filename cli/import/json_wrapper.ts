@@ -10,57 +10,43 @@ import { shortened } from "../../base/encoding/text.ts";
 import { KIB } from "../../base/limits.ts";
 import { quoteForShell } from "../launch/exec.ts";
 import { LineError } from "../text_input.ts";
+import { JsonScanner } from "./json_scanner.ts";
 
 /** Longer names and deeper objects aren't kept, so that no file exhausts the memory. */
 const NAME_CHARACTERS_MAX = KIB;
 const NAMES_MAX = 100;
 
-/** Follows JSON, one character at a time, and knows the path of the outermost open array. */
+/** Knows the path of the outermost open array. */
 class Outline {
-  /** The number of open objects around that array. */
-  depth = 0;
-  /** For each of these objects, the name of its current field. */
+  readonly #scanner = new JsonScanner();
+  /** For each open object around that array, the name of its current field. */
   readonly #names: string[] = [];
-  #arrays = 0;
-  #path = "";
-  /** The last string outside of arrays, without its quotes. */
+  /** The array's path, and the scanner's depth within the array. Null outside of arrays. */
+  #array: { readonly path: string; readonly depth: number } | null = null;
+  /** The last string outside of arrays, with its closing quote. */
   #string = "";
-  #isInString = false;
-  #isEscaped = false;
 
   get isOpen(): boolean {
-    return this.depth > 0 || this.#arrays > 0;
+    return this.#scanner.depth > 0;
   }
 
   /** Returns the path of the array to which the character belongs, with its brackets; or null. */
   take(character: string): string | null {
-    if (this.#isInString) this.#takeInString(character);
-    else if (character === '"') {
-      this.#isInString = true;
-      this.#string = "";
-    } else if (character === "[") {
-      if (this.#arrays++ === 0) this.#path = this.#currentPath();
-    } else if (this.#arrays > 0) {
-      if (character === "]") this.#arrays--;
-      return this.#path;
-    } else if (character === "{") this.depth++;
-    else if (character === "}" && this.depth > 0) this.depth--;
-    else if (character === ":" && this.depth > 0 && this.depth <= NAMES_MAX) {
-      this.#names[this.depth - 1] = unescaped(this.#string);
+    const isSyntax = this.#scanner.take(character), { depth } = this.#scanner;
+    const array = this.#array;
+    if (array !== null) {
+      if (depth < array.depth) this.#array = null;
+      return array.path;
     }
-    return this.#arrays > 0 ? this.#path : null;
-  }
-
-  #takeInString(character: string): void {
-    this.#isInString = this.#isEscaped || character !== '"';
-    this.#isEscaped = !this.#isEscaped && character === "\\";
-    const isKept = this.#isInString && this.#arrays === 0 &&
-      this.#string.length < NAME_CHARACTERS_MAX;
-    if (isKept) this.#string += character;
-  }
-
-  #currentPath(): string {
-    return this.#names.slice(0, this.depth).join(".");
+    if (!isSyntax) {
+      if (this.#string.length < NAME_CHARACTERS_MAX) this.#string += character;
+    } else if (character === '"') this.#string = "";
+    else if (character === ":" && depth > 0 && depth <= NAMES_MAX) {
+      this.#names[depth - 1] = unescaped(this.#string.slice(0, -1));
+    } else if (character === "[") {
+      this.#array = { path: this.#names.slice(0, depth - 1).join("."), depth };
+    }
+    return this.#array?.path ?? null;
   }
 }
 
