@@ -4,7 +4,7 @@
  * ```text
  *   source.ts ─▶ text ─▶ export_lines.ts ┐               ┌▶ 1. first_pass.ts
  *                        json_records.ts ├─▶ records ────┤
- *                        csv_records.ts  ┘               └▶ 2. batch_writer.ts
+ *                        csv_records.ts  ┘               └▶ 2. record_writer.ts
  * ```
  *
  * @module
@@ -27,7 +27,6 @@ import { note, ProgressBar, StopSignals } from "../terminal.ts";
 import { PATIENT, summary } from "../transfer.ts";
 import { noteMomentBefore } from "../way_back.ts";
 import { lacksSeparator } from "../../client/calls/separator.ts";
-import { BatchWriter } from "./batch_writer.ts";
 import { csvRecords } from "./csv_records.ts";
 import { exportLines } from "./export_lines.ts";
 import { checkRecords } from "./first_pass.ts";
@@ -35,6 +34,7 @@ import { type ImportInvocation, READING_FLAGS } from "./flags.ts";
 import type { Format } from "./format.ts";
 import { jsonRecords } from "./json_records.ts";
 import { totalQuotaOf } from "./quota.ts";
+import { RecordWriter } from "./record_writer.ts";
 import { ImportSource } from "./source.ts";
 import { FIELD_TYPES } from "./typed_values.ts";
 
@@ -73,7 +73,7 @@ export async function runImport(cli: ImportInvocation): Promise<number> {
     const status = await client.status();
     const quota = await totalQuotaOf(client, status);
     source.setTarget(targetOf(cli, status));
-    await using writer = new BatchWriter(client, { source, status, quota });
+    await using writer = new RecordWriter(client, { source, status, quota });
     await checkRecords(source, {
       client,
       quota,

@@ -253,13 +253,17 @@ function groupsOf(requests: Requests, keys: readonly Key[]): Key[][] {
   const groups = new Map<string, Key[]>();
   for (const key of new Set(keys)) {
     checkBytes("key", key);
-    // With a `home`, all keys of these requests go to one shard.
-    const shardKey = requests.home !== null
-      ? ""
-      : toLatin1(shardKeyOf(toBytes(requests.prefix.add(key))));
+    const shardKey = groupOf(requests, key);
     groups.get(shardKey)?.push(key) ?? groups.set(shardKey, [key]);
   }
   return [...groups.values()];
+}
+
+/** The same text for all keys that one transaction may use. @internal */
+export function groupOf(requests: Requests, key: Key): string {
+  // With a `home`, all keys of these requests go to one shard.
+  if (requests.home !== null) return "";
+  return toLatin1(shardKeyOf(toBytes(requests.prefix.add(key))));
 }
 
 /** Divides keys into parts of at most `keysMax` keys, each of which fits into a request. */

@@ -97,7 +97,9 @@ async function roundTrip(dkv: CommandLine, cluster: TestCluster) {
   const exported = async (line: string) =>
     (await dkv.run(line)).out.trim().split("\n").slice(1, -1);
   assertEquals(await exported("export"), records.slice(0, -1));
-  assertEquals(await exported("export a"), ['{"key":"a","value":"later"}']);
+  assertEquals(await exported("export a --partial"), [
+    '{"key":"a","value":"later"}',
+  ]);
   await dkv.exits("export missing/", 1, /^0 records/);
   await dkv.exits(`export missing/ --file '${path}'`, 1, /stays as it was/);
   assertEquals(Deno.readTextFileSync(path), text);
@@ -251,7 +253,7 @@ async function wrongClock(dkv: CommandLine) {
   await dkv.prints(`put leased yes --lease ${lease}`);
   const { now } = Date;
   Date.now = () => now() - 5 * 3_600_000;
-  const { out } = await dkv.run("export leased")
+  const { out } = await dkv.run("export leased --partial")
     .finally(() => Date.now = now);
   const [, { expiresAt }] = jsonLines(out);
   assertLess(Math.abs(Date.parse(expiresAt) - now()), 120_000);
@@ -279,7 +281,7 @@ async function emptyShards(dkv: CommandLine, cluster: TestCluster) {
     "ann/1",
     "bob/1",
   ]);
-  await tenants.prints(`revert ann/1 --revision ${revision}`);
+  await tenants.prints(`revert ann/1 --revision ${revision} --until 0s`);
   await tenants.prints("get ann/1", "plums");
   await dkv.prints("database del tenants --yes");
 }
