@@ -13,12 +13,17 @@ import type { Entry } from "../client/calls/result.ts";
 import type { Client } from "../client/client.ts";
 import { encodeExtendedJson } from "../proto/formats/extended_json.ts";
 import { namesOf } from "../proto/formats/field_path.ts";
-import type { ConditionMessage } from "../proto/formats/filter_message.ts";
-import { typedCondition } from "../proto/formats/index_text.ts";
+import {
+  type ConditionMessage,
+  pathsOf,
+} from "../proto/formats/filter_message.ts";
+import { typedCondition, typedFields } from "../proto/formats/index_text.ts";
 import { UsageError } from "./exit.ts";
-import { repeated, text } from "./flags.ts";
+import { KEY_COLUMN } from "./csv_cells.ts";
+import { checkFields } from "./field_values.ts";
+import { type Flag, repeated, text } from "./flags.ts";
 import type { Invocation } from "./invocation.ts";
-import { note, oneLine, table } from "./terminal.ts";
+import { note, oneLine, shellWord, table } from "./terminal.ts";
 
 export const FILTER_FLAG = {
   filter: repeated("TEST", "only the records that pass, such as 'age>=18'"),
@@ -31,11 +36,23 @@ export const TOTALS_FLAGS = {
   each: text("ARRAY", "test and count each element of an array by itself"),
 };
 
+/**
+ * A flag with paths of fields, such as `city,address.zip`. It may be repeated, or
+ * `--words a --words b` would leave out `a`.
+ */
+export function paths(about: string): Flag<string[] | undefined> {
+  const parse = (texts: readonly string[]) =>
+    texts.length > 0 ? texts.flatMap(typedFields) : undefined;
+  return { placeholder: "A,B", about, parse };
+}
+
 export const FILTER_DETAILS =
-  `--filter has the nodes test a field of each JSON object, as it is stored: status=open, status!=open, 'age>=18' (also >, < and <=), or title~printer for a part of a text, ignoring case. Repeat it for more tests. A text needs double quotes there, unless it is one plain word; a date is written as 2026-12-25T10:15:00Z; null also finds the records that lack the field. Two fields within one array, such as lines.sku and lines.count, need --some lines; without it, each test on one field may be passed by another element.`;
+  `--filter has the nodes test a field of each JSON object, as it is stored: status=open, status!=open, 'age>=18' (also >, < and <=), or title~printer for a part of a text, ignoring case. Repeat it for more tests. A text needs double quotes there, unless it is one plain word; a date is written as 2026-12-25T10:15:00Z; null also finds the records that lack the field, but a field that no record has is an error. Two fields within one array, such as lines.sku and lines.count, need --some lines; without it, each test on one field may be passed by another element.`;
 
 /** Splits a test such as `age>=18` into its field, its operator and its value. */
 const TEST = /^\s*("(?:[^"\\]|\\.)+"|[^\s=!<>~]+)\s*(!=|>=|<=|[=<>~])(.+)$/s;
+/** A day, or a time without its zone. */
+const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:[\d:.]+))?$/;
 const OPERANDS = {
   ">": "gt",
   ">=": "gte",
@@ -73,6 +90,15 @@ export function conditionsOf(
 function conditionOf(word: string): ConditionMessage {
   const [, left, operator = "", right] = TEST.exec(word) ?? [];
   const typed = left && typedCondition(`${left}=${right}`);
+  const [local, day, time = "00:00"] = LOCAL_TIME.exec(right?.trim() ?? "") ??
+    [];
+  if (local !== undefined) {
+    const [asDate, asText] = [`${day}T${time}Z`, `"${local}"`]
+      .map((value) => shellWord(left + operator + value));
+    throw new UsageError(
+      `Cannot read --filter ${word}, because a date needs a time and its zone. For dates, write ${asDate}; for texts, ${asText}`,
+    );
+  }
   if (!typed) {
     throw new UsageError(
       `Cannot read --filter ${word}. Write a field, one of = != > >= < <= ~, and a value, such as 'age>=18', 'at<2026-12-25T10:15:00Z' or 'status="on hold"'`,
@@ -89,16 +115,46 @@ function conditionOf(word: string): ConditionMessage {
   return { field, [name]: operand, isNegated };
 }
 
+/** What `list` or `index query` prints. */
+interface Selection extends StoredScanOptions {
+  /** The paths of `--fields`. */
+  readonly fields?: readonly string[] | undefined;
+  /** Reads the keys without a scan, which is possible if nothing has to be tested. */
+  readonly unfiltered: () => AsyncIterable<Entry>;
+}
+
 /**
- * Iterates over the matching records. At the end, it prints a note if a tested field only had
- * values of another type, such as texts where the test has a number.
+ * The matching records. Each iteration reads them anew. At the end of the first, a note says if a
+ * tested field only had values of another type, such as texts where the test has a number.
+ *
+ * @throws {CommandError} for a field that no record has.
  */
-export async function* listMatches(
+export async function selectRecords(
   client: Client,
-  scan: StoredScanOptions,
-): AsyncIterable<Entry> {
-  const records = await recordsOf(client, scan);
-  yield* listStored(client, { ...scan, records, onOtherTypes });
+  { fields = [], unfiltered, ...given }: Selection,
+): Promise<AsyncIterable<Entry>> {
+  const isScan = given.conditions.length > 0 ||
+    ("search" in given.records && given.records.search !== undefined);
+  const named = fields.filter((field) => field !== KEY_COLUMN);
+  const scan = isScan || named.length > 0
+    ? await checkedScan(client, { ...given, fields: named })
+    : given;
+  let passes = 0;
+  const matches = () =>
+    listStored(client, passes++ === 0 ? { ...scan, onOtherTypes } : scan);
+  const read = isScan ? matches : unfiltered;
+  return { [Symbol.asyncIterator]: () => read()[Symbol.asyncIterator]() };
+}
+
+/** The scan with its whole index. @throws {CommandError} for a field that no record has. */
+async function checkedScan(
+  client: Client,
+  { fields, ...given }: StoredScanOptions & { fields: readonly string[] },
+): Promise<StoredScanOptions> {
+  const scan = { ...given, records: await recordsOf(client, given) };
+  const paths = scan.conditions.flatMap(pathsOf).concat(fields.map(namesOf));
+  await checkFields(client, { ...scan, paths });
+  return scan;
 }
 
 /**
@@ -135,11 +191,11 @@ export async function printTotals(
   { client, ...scan }: StoredScanOptions & { readonly client: Client },
 ): Promise<void> {
   const { of, "group-by": groupBy, each } = cli.flags;
+  const fields = [...of, ...groupBy].concat(each ?? []);
   const optionOf = (fields: readonly string[]) =>
     fields.length > 1 ? fields : fields[0];
   const totals = await totalStored(client, {
-    ...scan,
-    records: await recordsOf(client, scan),
+    ...await checkedScan(client, { ...scan, fields }),
     of: optionOf(of),
     groupBy: optionOf(groupBy),
     each,

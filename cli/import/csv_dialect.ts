@@ -14,6 +14,7 @@ import {
   shortened,
 } from "../../base/encoding/text.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { withoutGuard } from "../csv_cells.ts";
 import { LineError } from "../text_input.ts";
 import { DELIMITERS } from "./flags.ts";
 import { EMPTY_INPUT, NUMBERING_ADVICE } from "./format.ts";
@@ -59,7 +60,8 @@ const PLAIN_NAME = /^[\p{L}\p{N}_.-]+$/u;
  */
 export function namesOf(cells: readonly (string | null)[]): string[] {
   return cells.map((cell, at) =>
-    cell || (at === 0 && !cells.includes(ROW_NAME) ? ROW_NAME : "")
+    withoutGuard(cell ?? "") ||
+    (at === 0 && !cells.includes(ROW_NAME) ? ROW_NAME : "")
   );
 }
 

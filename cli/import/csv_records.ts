@@ -6,6 +6,7 @@
 
 import { counted } from "../../base/encoding/text.ts";
 import { MIB } from "../../base/limits.ts";
+import { KEY_COLUMN, withoutGuard } from "../csv_cells.ts";
 import { CommandError } from "../exit.ts";
 import { atLine, LineError } from "../text_input.ts";
 import {
@@ -120,6 +121,11 @@ class Table {
       }
       seen.add(name);
     }
+    if (seen.has(KEY_COLUMN) && options.key === undefined) {
+      throw new CommandError(
+        `the column ${KEY_COLUMN} has the keys. Pass --key ${KEY_COLUMN}`,
+      );
+    }
     // Spreadsheets write semicolons in the countries that have a decimal comma. There, `1.234` may
     // mean 1234, so a column of numbers refuses such a cell unless `--decimal` is given.
     const mayHaveThousands = !dialect.delimiter.includes(",");
@@ -152,7 +158,9 @@ class Table {
         ? part
         : this.#jsonOf(cells[part]!, part);
     }
-    const id = this.#keyAt < 0 ? `${number}` : cells[this.#keyAt] ?? "";
+    const id = this.#keyAt < 0
+      ? `${number}`
+      : withoutGuard(cells[this.#keyAt] ?? "");
     const key = keyOfRow(id, this.#rule);
     // Nobody would see such a space in the key, and no program would find the record.
     if (id !== id.trim()) {
@@ -183,10 +191,9 @@ class Table {
   }
 
   #jsonOf(cell: string | null, at: number): string {
-    const converter = this.#converters[at];
-    return converter && cell !== null
-      ? converter.jsonOf(cell)
-      : JSON.stringify(cell);
+    if (cell === null) return "null";
+    const text = withoutGuard(cell);
+    return this.#converters[at]?.jsonOf(text) ?? JSON.stringify(text);
   }
 }
 
@@ -198,6 +205,7 @@ type Template = readonly (string | number)[];
 
 function templateOf(names: readonly string[]): Template {
   const entries = names.map((name, at) => [name, MARK + at + MARK] as const);
-  return nestedObject(entries.filter(([name]) => name !== "")).split(MARK)
+  const fields = entries.filter(([name]) => name !== "" && name !== KEY_COLUMN);
+  return nestedObject(fields).split(MARK)
     .map((part, at) => at % 2 === 0 ? part : Number(part));
 }

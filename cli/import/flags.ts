@@ -33,6 +33,7 @@ export const READING_FLAGS = {
   number: repeated("A,B", "fields that have numbers"),
   boolean: repeated("A,B", "fields that have true and false"),
   date: repeated("A,B", "fields that have days or times"),
+  parse: repeated("A,B", "fields that have JSON, such as arrays"),
   decimal: choice("MARK", "point or comma; the other may separate thousands", [
     "point",
     "comma",

@@ -1,6 +1,7 @@
 /**
- * Converts the texts of an imported file to numbers, booleans and dates. A text stays a text,
- * unless the user has named the type of its field: a guess would turn the zip code `0150` into 150.
+ * Converts the texts of an imported file to numbers, booleans, dates and JSON. A text stays a
+ * text, unless the user has named the type of its field: a guess would turn the zip code `0150`
+ * into 150.
  *
  * @module
  */
@@ -12,7 +13,7 @@ import { dateOf, type DateStyle } from "./written_dates.ts";
 import { numberJson, type NumberStyle } from "./written_numbers.ts";
 
 /** The types that a field can have besides text. Each is also the name of a flag. */
-export const FIELD_TYPES = ["number", "boolean", "date"] as const;
+export const FIELD_TYPES = ["number", "boolean", "date", "parse"] as const;
 type FieldType = (typeof FIELD_TYPES)[number];
 
 /** For each type, the names of its fields. A text may be several names, with commas. */
@@ -55,6 +56,7 @@ const READERS: Record<FieldType, {
     },
     form: `a day such as 2026-12-25, or ${TIME_FORM}`,
   },
+  parse: { read: validJson, form: "JSON" },
 };
 
 /**
@@ -109,4 +111,13 @@ function typedJson(
   throw new CommandError(
     `is not ${form}. If the file has a word for null, pass it as --null TEXT`,
   );
+}
+
+function validJson(text: string): string | null {
+  try {
+    JSON.parse(text);
+    return text;
+  } catch {
+    return null;
+  }
 }

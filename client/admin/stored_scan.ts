@@ -8,6 +8,7 @@
 import type { FieldCondition } from "../../proto/formats/field_condition.ts";
 import { describeNames } from "../../proto/formats/field_path.ts";
 import type { ConditionMessage } from "../../proto/formats/filter_message.ts";
+import type { PropertyPath } from "../../proto/formats/record_fields.ts";
 import { NULL_TYPE } from "../../proto/formats/sortable_value.ts";
 import { limitsOf } from "../calls/arguments.ts";
 import type { Keys } from "../calls/keys.ts";
@@ -87,6 +88,20 @@ export async function totalStored(
   const totals = await filter.totalsWith(candidates, shapeOf(options));
   reportOtherTypes(filter, options);
   return totals;
+}
+
+/** True if a record of the scan has a value other than null at a path. @internal */
+export async function hasStoredValue(
+  client: KeyReader,
+  { path, ...options }: StoredScanOptions & { readonly path: PropertyPath },
+): Promise<boolean> {
+  const anyOf = { equals: ["null"] };
+  const filter = new ScanFilter({
+    conditions: [{ field: path.join("."), anyOf, isNegated: true }],
+  });
+  const candidates = await open(client, { ...options, limit: 1, filter });
+  for await (const _ of filter.matchesAmong(candidates)) return true;
+  return false;
 }
 
 function filterOf(

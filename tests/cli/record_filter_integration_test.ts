@@ -59,5 +59,59 @@ clusterTest(
         'dkv: The filter compares "amount" with a number, but the scan met only texts there\n',
       ],
     );
+    await misspelledFields(dkv);
+    await tables(dkv);
   },
 );
+
+async function misspelledFields(dkv: CommandLine) {
+  const query = "index query shop --prefix order/";
+  for (
+    const line of [
+      "list order/ --filter amuont!=5",
+      "list order/ --fields shop,amuont",
+      "count order/ --of amuont",
+      "count order/ --group-by amuont",
+      `${query} --filter shop=b --filter amuont=null`,
+      `${query} --fields amuont --csv`,
+    ]
+  ) await dkv.exits(line, 4, /has "amuont"\. Did you mean "amount"\?/);
+  await dkv.exits(`${query} --each line`, 4, /has "line"/);
+  await dkv.exits(
+    "list order/ --filter lines.sk=pear --some lines",
+    4,
+    /has "lines.sk"\. Correct/,
+  );
+  // One record suffices, even if it has null and doesn't match. No records show no mistake.
+  await dkv.prints('put order/9 {"shop":"b","paidAt":null}');
+  await dkv.prints("count order/ --filter shop=a --filter paidAt=null", "2\n");
+  await dkv.prints("count none/ --filter paidAt=null", "0\n");
+}
+
+async function tables(dkv: CommandLine) {
+  const query = "index query shop --prefix order/";
+  const fields = "--limit 1 --fields amount,lines.count";
+  for (const list of ["list order/", query]) {
+    await dkv.prints(`${list} ${fields}`, 'order/0\t"20"\t[1,9]\n');
+    assertEquals(await dkv.json(`${list} ${fields}`), [
+      { key: "order/0", fields: { amount: "20", "lines.count": [1, 9] } },
+    ]);
+    const { out, err } = await dkv.run(
+      `${list} --filter shop=a --fields __key__,lines.count --csv`,
+    );
+    assertEquals(
+      [out, err],
+      [
+        '__key__,lines.count\n0,"[1,9]"\n1,"[5,1]"\n',
+        "dkv: to import this table, pass --csv --key __key__ --parse lines.count\n",
+      ],
+    );
+    await dkv.exits(`${list} --csv --json`, 2, /combined with --csv/);
+  }
+  // The index's own fields choose the index.
+  await dkv.prints(`${query} --equals b --fields shop`, /"paidAt":null/);
+  const { out } = await dkv.run(`${query} --equals b --fields shop --csv`);
+  assertEquals(out, "shop\nb\n");
+  await dkv.prints("put order/note hello");
+  await dkv.exits("list order/ --csv", 4, /order\/note isn't a JSON object/);
+}

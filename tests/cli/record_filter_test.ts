@@ -25,3 +25,12 @@ Deno.test("--filter: refuses a test that may mean something else", () => {
     assertThrows(() => read(word), UsageError, "Cannot read --filter");
   }
 });
+
+Deno.test("--filter: says how to write a day", () => {
+  const advice = `write 'at>=2026-06-01T00:00Z'; for texts, 'at>="2026-06-01"'`;
+  assertThrows(() => read("at>=2026-06-01"), UsageError, advice);
+  assertEquals(read("at>=2026-06-01T00:00Z"), {
+    field: "at",
+    gte: '{"$date":"2026-06-01T00:00:00.000Z"}',
+  });
+});
