@@ -3,6 +3,7 @@
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";
 import { buckets, is } from "../../../client/client.ts";
+import { History } from "../../../client/history.ts";
 import { clientSteps } from "../helpers.ts";
 
 const FIRST = Temporal.PlainDate.from("2026-10-24");
@@ -55,6 +56,22 @@ clientSteps("times of Temporal", {
       TypeError,
       "needs toZonedDateTime",
     );
+  },
+
+  "the history takes them": async (kv) => {
+    const history = new History(kv), key = "price";
+    await kv.put(key, "2");
+    const { timeMs } = (await history.lastChange({ key }))!;
+    const instant = Temporal.Instant.fromEpochMilliseconds(timeMs!);
+    assertEquals(
+      await history.revisionAt(instant, { key }),
+      await history.revisionAt(new Date(timeMs!), { key }),
+    );
+    const diff = await history.diff({
+      key,
+      since: instant.toZonedDateTimeISO("UTC"),
+    });
+    assertEquals((await Array.fromAsync(diff.list())).length, 1);
   },
 
   "a job can be due at a date": async (kv) => {
