@@ -10,12 +10,16 @@ import { programTest } from "../harness/programs.ts";
 import { blocksOf } from "../harness/markdown.ts";
 import { packInto } from "../harness/packed.ts";
 import { type Client, connect } from "../../client/client.ts";
+import { DATABASE, testReporting } from "./reporting_example.ts";
 
 const EXAMPLES = `${ROOT}examples`;
 const BUN = "bun@1.5.0";
 const LINES_MAX = 150;
-/** The chat is a whole application, with a page in React and with passwords. */
-const CHAT_LINES_MAX = 500;
+/** The chat is a whole application, with a page in React, and the report has its SQL. */
+const LONGER_EXAMPLES: Readonly<Record<string, number>> = {
+  chat: 500,
+  reporting: 170,
+};
 
 /** The files of an example, without the folders that its installation adds. */
 function filesOf(name: string): Deno.DirEntry[] {
@@ -47,7 +51,10 @@ class Example {
     const [address = ""] = freeAddresses(1);
     for (const file of filesOf(name)) {
       const text = Deno.readTextFileSync(`${EXAMPLES}/${name}/${file.name}`)
-        .replace("connect()", `connect("${endpoints}", { timeoutMs: 30_000 })`)
+        .replace(
+          /(?<!\.)connect\(\)/,
+          `connect("${endpoints}", { timeoutMs: 30_000 })`,
+        )
         .replaceAll(/\b800\d\b/g, address.split(":")[1]!);
       Deno.writeTextFileSync(`${path}/${file.name}`, text);
     }
@@ -298,6 +305,20 @@ programTest(
   },
 );
 
+programTest(
+  ["postgres", "node"],
+  "examples: the table for reports equals its collection after kills and a split",
+  async (t) => {
+    await using dir = await tempDir();
+    if (!await packInto(`${dir.path}/dist`, t)) return;
+    await using cluster = await TestCluster.start();
+    const endpoints = `dkv://${cluster.addresses}/${DATABASE}`;
+    const options = { dir: dir.path, endpoints };
+    const { path } = await Example.install("reporting", options);
+    await testReporting(path, cluster);
+  },
+);
+
 needs(
   ["read"],
   "examples: the chat has the lines for React that the manual shows",
@@ -322,7 +343,10 @@ needs(["read"], "examples: each one is tested, short and typed", () => {
   const folders = Array.from(Deno.readDirSync(EXAMPLES))
     .filter(({ isDirectory }) => isDirectory).map(({ name }) => name).sort();
   // The folder `python` is tested by python_example_interop_test.ts.
-  assertEquals(folders, [...Object.keys(TESTS), "chat", "python"].sort());
+  assertEquals(
+    folders,
+    [...Object.keys(TESTS), "chat", "python", "reporting"].sort(),
+  );
   for (const folder of folders) {
     let lines = 0;
     for (const { name } of filesOf(folder)) {
@@ -334,7 +358,7 @@ needs(["read"], "examples: each one is tested, short and typed", () => {
       lines += text.split("\n").length;
     }
     assert(
-      lines <= (folder === "chat" ? CHAT_LINES_MAX : LINES_MAX),
+      lines <= (LONGER_EXAMPLES[folder] ?? LINES_MAX),
       `${folder} has ${lines} lines`,
     );
   }
