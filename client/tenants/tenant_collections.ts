@@ -5,6 +5,7 @@
  * @module
  */
 
+import { textOfKey } from "../../base/encoding/latin1.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import {
   CALL_OPTIONS,
@@ -31,7 +32,9 @@ import type {
   IndexValues,
   SearchOption,
 } from "../collections/index_types.ts";
+import type { CollectionTx } from "../collections/records.ts";
 import type { ListOptions } from "../keys/list.ts";
+import type { Tx } from "../transactions/transaction.ts";
 import {
   AllTenantReads,
   type AllTenants,
@@ -89,6 +92,22 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
     const indexes = this.#indexes.of(tenant, requests);
     const format = { ...this.#format, prefix: requests.prefix };
     return new Collection(requests, { format, indexes });
+  }
+
+  /**
+   * Returns the collection in a transaction or a live view of one tenant, as from
+   * `kv.tenants.of(tenant)` or from a job's context.
+   *
+   * @throws {TypeError} if the transaction has no tenant. Then use `.of(tenant).in(tx)`.
+   */
+  in(tx: Tx): CollectionTx<Input, Output, Declared> {
+    const prefix = tx?.run?.tenantPrefix;
+    if (!prefix) {
+      throw new TypeError(
+        "A collection for all tenants needs the transaction of one tenant, as from kv.tenants.of(tenant).transaction. Otherwise, name the tenant: .of(tenant).in(tx)",
+      );
+    }
+    return this.of(textOfKey(prefix).slice(0, -1)).in(tx);
   }
 
   /**

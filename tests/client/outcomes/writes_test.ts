@@ -40,7 +40,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     QueueMessage: "text json",
     TenantQueues: "of settings listeners status backlogs messages",
     Tenants: "of list queue queues collection",
-    TenantCollections: "all of",
+    TenantCollections: "in all of",
     Tx: "get getMany list count expiryOf",
     Users: "list",
     Watch: "started synced next return",

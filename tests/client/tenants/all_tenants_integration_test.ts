@@ -2,7 +2,7 @@
 
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";
-import { type Client, DkvError } from "../../../client/client.ts";
+import { type Client, DkvError, is } from "../../../client/client.ts";
 import { asUserOf, clientSteps, create } from "../helpers.ts";
 
 const INVOICE = z.object({
@@ -170,6 +170,30 @@ clientSteps("all tenants", {
         );
         assertEquals(error.code, "PERMISSION_DENIED");
       },
+    );
+  },
+
+  "a tenant's transaction, view or job names the tenant": async (kv) => {
+    const invoices = invoicesOf(kv), tenant = kv.tenants.of("zoë");
+    const value = { month: 1, euros: 2, note: "" };
+    await tenant.transaction((tx) => invoices.in(tx).put("a", value));
+    assertEquals(await invoices.of("zoë").get("a"), value);
+    for await (const count of tenant.live((tx) =>
+      invoices.in(tx).count({ where: { euros: is({ gt: 1 }) } })
+    )) {
+      assertEquals(count, 1);
+      break;
+    }
+    const jobs = kv.tenants.queue("bills"), read = Promise.withResolvers();
+    await jobs.of("zoë").enqueue("a");
+    await using _ = await jobs.listen((job, { transaction }) =>
+      read.resolve(transaction((tx) => invoices.in(tx).get(job.text())))
+    );
+    assertEquals(await read.promise, value);
+    await assertRejects(
+      () => kv.transaction((tx) => invoices.in(tx).get("a")),
+      TypeError,
+      ".of(tenant).in(tx)",
     );
   },
 });
