@@ -16,6 +16,7 @@ import {
   isPromise,
 } from "../../base/realms.ts";
 import { isPlainObject } from "../../proto/formats/extended_json.ts";
+import { describeFilterPart } from "./filter_parts.ts";
 import { describeNoTime, isTemporalTime } from "./time.ts";
 
 /**
@@ -323,7 +324,9 @@ export function checkOneArgument(method: string, count: number): void {
 export function describe(value: unknown): string {
   if (Array.isArray(value)) return "an array";
   if (typeof value === "function") return "a function";
-  if (isObject(value)) return describeNoTime(value!) ?? "an object";
+  if (isObject(value)) {
+    return describeNoTime(value!) ?? describeFilterPart(value!) ?? "an object";
+  }
   return typeof value === "string" ? JSON.stringify(value) : String(value);
 }
 

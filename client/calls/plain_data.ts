@@ -9,6 +9,7 @@
  */
 
 import { isBuiltIn, isBytes, isDate } from "../../base/realms.ts";
+import { describeFilterPart } from "./filter_parts.ts";
 import { isTemporal } from "./time.ts";
 
 export function copyPlainData<Data>(data: Data): Data;
@@ -17,7 +18,8 @@ export function copyPlainData(data: unknown): unknown {
   if (Array.isArray(data)) return data.map(copyPlainData);
   if (typeof data !== "object" || data === null) return data;
   if (isDate(data)) return new Date(data.getTime());
-  if (isTemporal(data)) return data; // It can't change.
+  // These can't change, and an error must still be able to name them.
+  if (isTemporal(data) || describeFilterPart(data)) return data;
   if (isBuiltIn(data, "Set")) {
     return new Set(copyPlainData([...data as Set<unknown>]));
   }

@@ -23,6 +23,7 @@ import {
 } from "../calls/keys.ts";
 import { copyPlainData } from "../calls/plain_data.ts";
 import {
+  checkQueue,
   ENCODE,
   MESSAGE_OPTIONS,
   type MessageOptions,
@@ -182,6 +183,7 @@ export class Atomic {
     value: NoInfer<Input>,
     options: MessageOptions = {},
   ): this {
+    checkQueue(queue);
     checkOptions(options, MESSAGE_OPTIONS);
     const stored = typeof queue === "object" ? queue[ENCODE](value) : value;
     options = copyPlainData({ ...options });
@@ -201,6 +203,7 @@ export class Atomic {
    * {@linkcode Atomic.enqueue}.
    */
   cancel(queue: string | QueueTarget<never>, id: string): this {
+    checkQueue(queue);
     return this.#add({ type: "cancel", queue, id });
   }
 

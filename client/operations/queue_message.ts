@@ -8,7 +8,11 @@ import { DkvError } from "../../base/errors.ts";
 import { decodeLeniently } from "../../base/encoding/utf8.ts";
 import { NO_BYTES } from "../../base/encoding/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
-import { checkArgument, type OptionKinds } from "../calls/arguments.ts";
+import {
+  checkArgument,
+  describe,
+  type OptionKinds,
+} from "../calls/arguments.ts";
 import type { Key, Value } from "../calls/keys.ts";
 import { type TemporalTime, withoutTemporal } from "../calls/time.ts";
 import { inspect } from "../transport/runtime.ts";
@@ -298,6 +302,16 @@ export function checkQueueName(name: string): void {
     `The name of a queue must have 1 to 255 characters and no /, not ${
       JSON.stringify(name)
     }`,
+  );
+}
+
+/** @throws {TypeError} unless the argument is a name or one queue. @internal */
+export function checkQueue(queue: unknown): void {
+  if (typeof queue === "string" || QUEUE_PATH in Object(queue)) return;
+  throw new TypeError(
+    `queue must be a name or a queue, not ${
+      describe(queue)
+    }. For the queues of all tenants, name the tenant: .of(tenant)`,
   );
 }
 

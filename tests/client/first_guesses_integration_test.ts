@@ -7,6 +7,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import { z } from "zod";
+import { ifDefined, is } from "../../client/client.ts";
 import { History } from "../../client/history.ts";
 import { eventually } from "../harness/cluster.ts";
 import { clientSteps, inEachKind, rejectsWith } from "./helpers.ts";
@@ -250,6 +251,44 @@ clientSteps("first guesses", {
         posts.in(tx).put("1", { author: "a" }, { keepTtl })
       );
       assertEquals(put, { value });
+    }
+  },
+
+  async "ifDefined and is in the wrong place are named"(kv) {
+    const indexes = { author: {}, text: { words: ["author"] } } as const;
+    const posts = kv.collection("misplaced/", Post, { indexes });
+    const given = ifDefined("a");
+    for (
+      const [index, options, name] of [
+        ["author", { equals: given }, "ifDefined()"],
+        ["author", { range: given }, "ifDefined()"],
+        ["author", { range: { gte: given } }, "ifDefined()"],
+        ["author", { anyOf: [is({ gte: "a" })] }, "is()"],
+        ["author", { where: ifDefined({ likes: 1 }) }, "ifDefined()"],
+        ["text", { search: given }, "ifDefined()"],
+      ] as const
+    ) {
+      await assertRejects(
+        () => call(posts.by(index), "count", [options]),
+        TypeError,
+        `not the result of ${name}, which is only for a field of where`,
+      );
+    }
+  },
+
+  async "the queues of all tenants in place of one queue are refused"(kv) {
+    const given = [kv.tenants.queue("bills"), "a"];
+    for (const method of ["enqueue", "cancel"]) {
+      assertThrows(
+        () => call(kv.atomic(), method, given),
+        TypeError,
+        ".of(tenant)",
+      );
+      await assertRejects(
+        () => kv.transaction((tx) => call(tx, method, given)),
+        TypeError,
+        ".of(tenant)",
+      );
     }
   },
 });
