@@ -257,7 +257,7 @@ export async function* readPieces(
  */
 export async function writePieces(
   path: string,
-  pieces: AsyncIterable<Uint8Array>,
+  pieces: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
 ): Promise<void> {
   using file = onFile(path, () => Deno.openSync(path, NEW_FILE));
   for await (const piece of pieces) {

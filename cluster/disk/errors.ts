@@ -11,6 +11,7 @@ import {
   hasCode,
   MAJORITY_WARNING,
 } from "../../base/errors.ts";
+import { isNoSpace } from "../../base/files/files.ts";
 import { lacksSpace } from "./free_space.ts";
 
 const SQLITE_IOERR = 10;
@@ -134,7 +135,7 @@ function faultOf(path: string, error: unknown) {
   // dkv's SQL statements never change, so a missing table or column means that the schema in the
   // file is damaged.
   if (/no such (table|column)|has \d+ columns/.test(message)) return "damaged";
-  if (errcode === SQLITE_IOERR_SHMSIZE) return "full";
+  if (errcode === SQLITE_IOERR_SHMSIZE || isNoSpace(error)) return "full";
   if (/Input\/output error/.test(message)) return "failed";
   const [fault] =
     FAULTS.find(([, codes, text]) =>

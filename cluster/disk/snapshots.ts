@@ -2,22 +2,36 @@
  * Copies and verifies the SQLite files of a node in workers, and removes the files of snapshots.
  *
  * The workers (`snapshot_worker.ts`) copy with SQLite's backup API. `VACUUM INTO` would make
- * smaller files, but it attaches a database, which Deno forbids without `--allow-all`.
+ * smaller files, but it attaches a database, which Deno forbids without `--allow-all`. A small file
+ * needs no worker: see {@linkcode SMALL_FILE_BYTES}.
  *
  * @module
  */
 
 import { DkvError } from "../../base/errors.ts";
 import { dirname } from "node:path";
+import { DatabaseSync } from "node:sqlite";
+import { writePieces } from "../../base/files/files.ts";
 import { LIMITS, MIB } from "../../base/limits.ts";
 import { VERIFY_PERCENT } from "../../base/resources/scheduler.ts";
+import { translateError, translateErrors } from "./errors.ts";
 import { availableBytes, fileBytes, NO_ROOM } from "./free_space.ts";
 import type { ObsoleteFiles } from "./obsolete_files.ts";
 import { randomHex } from "../../base/random.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
+import { RedoLog } from "./redo_log.ts";
+import { readSaved } from "./saved_values.ts";
+import { imageOf, PAGE_BYTES, prepareStatements } from "./schema.ts";
+import { metaOf } from "./sqlite.ts";
 import type { WorkerRequest, WorkerResult } from "./snapshot_worker.ts";
 import type { CancelFlag } from "./worker_throttle.ts";
 
+/**
+ * The main thread copies a file up to this size itself, and verifies such a snapshot. That takes
+ * less time than the start of a worker, which is a tenth of a second of CPU time, and on a busy
+ * machine would leave the group without its spare replica for seconds.
+ */
+export const SMALL_FILE_BYTES = 16 * MIB;
 const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;
 /**
  * A worker is considered hung after this time for each gibibyte of its file. It copies or verifies
@@ -88,11 +102,16 @@ export class SnapshotWorkers {
     }
     const path = `${dirname(source)}/outgoing-${randomHex(8)}.db`;
     try {
-      const meta = await this.#run({ source, target: path, bootstrap });
+      this.#checkOpen();
+      const small = translateErrors(source, () => readSmall(source, bootstrap));
+      if (small !== null) await writePieces(path, [small.image]);
+      const meta = small?.meta ??
+        await this.#run({ source, target: path, bootstrap });
+      this.#checkOpen();
       return { path, bytes: fileBytes(path), meta: meta! };
     } catch (error) {
       this.#obsolete.removeDatabase(path);
-      throw error;
+      throw translateError(path, error);
     }
   }
 
@@ -115,7 +134,7 @@ export class SnapshotWorkers {
     request: WorkerRequest,
     percent = 100,
   ): Promise<SnapshotMeta | null> {
-    if (this.#isClosed) throw new DkvError(STOPPING.code, STOPPING.message);
+    this.#checkOpen();
     const [idle] = this.#idle.keys();
     const worker = idle === undefined
       ? new Worker(new URL("./snapshot_worker.ts", import.meta.url), {
@@ -158,9 +177,29 @@ export class SnapshotWorkers {
     return result.meta;
   }
 
+  #checkOpen(): void {
+    if (this.#isClosed) throw new DkvError(STOPPING.code, STOPPING.message);
+  }
+
   #take(worker: Worker): Worker {
     clearTimeout(this.#idle.get(worker));
     this.#idle.delete(worker);
     return worker;
   }
+}
+
+/**
+ * The committed state of a SQLite file, as the bytes of a file; null unless it is small. SQLite
+ * gives zeros for a page that it can't read, which the verification of the copy finds.
+ */
+function readSmall(path: string, bootstrap: Configuration) {
+  using db = new DatabaseSync(path, { readOnly: true });
+  const sql = prepareStatements(db, new RedoLog());
+  if (sql.pageCount.get()![0] * PAGE_BYTES > SMALL_FILE_BYTES) return null;
+  // No commit can come in between, because all commits run in this thread.
+  const meta = metaOf(
+    { saved: (name) => readSaved(sql, { name, path }) },
+    bootstrap,
+  );
+  return { meta, image: imageOf(db) };
 }

@@ -54,7 +54,7 @@ import { fileFormatAt } from "./schema.ts";
 import { SessionTable } from "./session_table.ts";
 import { scannedOf } from "./version_block.ts";
 import { verifySteps } from "./verify.ts";
-import { allSteps } from "../../base/resources/scheduler.ts";
+import { allSteps, type Steps } from "../../base/resources/scheduler.ts";
 import { Commits } from "./commits.ts";
 import {
   Connection,
@@ -327,8 +327,14 @@ export class SqliteRows implements Rows {
 
   /** Reads the whole file and verifies its checksums: see {@linkcode verifySteps}. */
   verify(): void {
+    allSteps(this.verifyInSteps());
+  }
+
+  /** Like {@linkcode verify}. No row may be written between the steps. */
+  *verifyInSteps(): Steps<void> {
     this.pages.flush();
-    this.file.run(() => allSteps(verifySteps(this.file.db, this.#path)));
+    const steps = verifySteps(this.file.db, this.#path);
+    while (!this.file.run(() => steps.next()).done) yield;
   }
 
   /**
@@ -422,7 +428,7 @@ export function openBriefly(
  * @throws {DkvError} DATA_CORRUPT
  */
 export function metaOf(
-  rows: SqliteRows,
+  rows: Pick<SqliteRows, "saved">,
   bootstrap: Configuration,
 ): SnapshotMeta {
   // These two values are read only to verify their checksums.

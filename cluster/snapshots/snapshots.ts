@@ -9,15 +9,20 @@ import { DkvError, hasClass } from "../../base/errors.ts";
 import { NEW_FILE, readPieces, writeAll } from "../../base/files/files.ts";
 import { watchSync } from "../../base/files/pending_syncs.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Scheduler } from "../../base/resources/scheduler.ts";
+import type { Scheduler, Steps } from "../../base/resources/scheduler.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import { StoreLoader } from "../../store/store_loader.ts";
 import type { DiskSteps } from "../disk/disk_steps.ts";
 import type { Draft } from "../disk/draft.ts";
 import { translateError, translateErrors } from "../disk/errors.ts";
+import { fileBytes } from "../disk/free_space.ts";
 import type { ObsoleteFiles } from "../disk/obsolete_files.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
-import { incomingPath, type SnapshotWorkers } from "../disk/snapshots.ts";
+import {
+  incomingPath,
+  SMALL_FILE_BYTES,
+  type SnapshotWorkers,
+} from "../disk/snapshots.ts";
 import { metaOf, type SqliteRows } from "../disk/sqlite.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { Peers } from "../peer/peers.ts";
@@ -157,9 +162,13 @@ class ReceivedFile implements IncomingFile {
     if (found !== nameOf(this.#meta)) {
       throw new Error(`it contains ${found}, not ${nameOf(this.#meta)}`);
     }
-    const loading = scheduler.complete(this.#loadStore(rows), {
-      priority: "bulk",
-    });
+    const complete = (steps: Steps<void>) =>
+      scheduler.complete(this.#untilRemoved(steps), { priority: "bulk" });
+    if (fileBytes(this.#path) <= SMALL_FILE_BYTES) {
+      await complete(rows.verifyInSteps());
+      return await complete(this.#loadStore(rows));
+    }
+    const loading = complete(this.#loadStore(rows));
     const verifying = files.workers.verify(this.#path);
     // Both must end before a failure is reported, because `remove` then deletes their file.
     await Promise.allSettled([loading, verifying]);
@@ -167,8 +176,12 @@ class ReceivedFile implements IncomingFile {
     await loading;
   }
 
-  *#loadStore(rows: SqliteRows): Generator<void, void> {
-    while (!this.#isRemoved && this.#loader.step(rows)) yield;
+  *#loadStore(rows: SqliteRows): Steps<void> {
+    while (this.#loader.step(rows)) yield;
+  }
+
+  *#untilRemoved(steps: Steps<void>): Steps<void> {
+    while (!this.#isRemoved && !steps.next().done) yield;
   }
 }
 
