@@ -295,3 +295,22 @@ Deno.test("searches: read no record for a count, and a huge text only once", () 
   putHuge("toner");
   assertEquals([search("jam "), search("toner")], [[300, 1], [1, 0]]);
 });
+
+Deno.test("searches: look up the entries of a far more common word", () => {
+  const world = new World();
+  world.createIndexes(WORDS_VERSION);
+  for (let n = 100; n < 300; n++) {
+    const text = `${n % 3 ? "common" : ""} ${n % 40 ? "" : "rare"}`;
+    world.apply(put(`own:${n}`, JSON.stringify({ text })));
+  }
+  world.apply(put("own:200", '{"text":"rare"}'));
+  const query = { index: INDEXES[0]!, equals: [], wordsVersion: WORDS_VERSION };
+  const { keys } = world.scan({ ...query, search: "common rare " });
+  assertEquals(keys, ["own:160", "own:280"]);
+  const reversed = world.scan(
+    { ...query, search: "rare common " },
+    { reverse: true },
+  );
+  assertEquals(reversed.keys, keys.toReversed());
+  assertEquals(world.scan({ ...query, search: "common none " }).keys, []);
+});
