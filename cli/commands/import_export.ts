@@ -8,6 +8,7 @@
 import { existsSync } from "node:fs";
 import { crc32 } from "node:zlib";
 import { replaceFile } from "../../base/files/files.ts";
+import { closedTenants } from "../../client/admin/closed_tenants.ts";
 import { ExportWriter } from "../../client/admin/export_format.ts";
 import { Exporter } from "../../client/admin/exporter.ts";
 import { shardStates } from "../../client/admin/revisions.ts";
@@ -43,7 +44,7 @@ export const exporting = command({
   usage: ["[PREFIX]", "--from KEY --to KEY"],
   about: "write keys and values as JSON lines",
   details: [
-    "All keys are read at the same revision. Binary keys and values are base64 in keyBase64 and valueBase64. Keys with a TTL or a lease get expiresAt. Indexes, queues with their messages, leases, locks, elections, users, roles and other databases are not exported. The command prints how many it leaves out; dkv backup saves them. The first line is the revision of the cluster, and the last line is a checksum. With --file, the file appears only when the export is complete, and an export without records replaces no file.",
+    "All keys are read at the same revision. Binary keys and values are base64 in keyBase64 and valueBase64. Keys with a TTL or a lease get expiresAt, and each erased tenant gets a line closedTenant. Indexes, queues with their messages, leases, locks, elections, users, roles and other databases are not exported. The command prints how many it leaves out; dkv backup saves them. The first line is the revision of the cluster, and the last line is a checksum. With --file, the file appears only when the export is complete, and an export without records replaces no file.",
   ],
   permissions: ["write"],
   examples: ["dkv export > all.jsonl", "dkv export gre --file greetings.jsonl"],
@@ -82,6 +83,13 @@ export const exporting = command({
         progress.update(records, total === null ? null : records / total);
       }
       if (writer.records === 0 && isReplacing) throw new EmptyExportError();
+      // The names come after the keys, so that a tenant who is erased meanwhile is closed.
+      const read = { range, ...defined({ revision, allowStale }) };
+      for await (const prefix of closedTenants(client, read)) {
+        for (const line of writer.addClosedTenant(prefix)) {
+          await target.line(line);
+        }
+      }
       for (const line of writer.end()) await target.line(line);
     }).catch((error) => {
       if (!(error instanceof EmptyExportError)) throw error;
@@ -90,7 +98,7 @@ export const exporting = command({
     note(summary("exported", { records, seconds: progress.end() }));
     if (records === 0 && isReplacing) note(`dkv: ${path} stays as it was`);
     await noteLeftOut(client, { exporter, range });
-    return records > 0 ? EXIT.done : EXIT.notFound;
+    return writer.isEmpty ? EXIT.notFound : EXIT.done;
   },
 });
 

@@ -14,12 +14,15 @@
 import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
 import { joinBytes } from "../../base/encoding/bytes.ts";
+import { toLatin1 } from "../../base/encoding/latin1.ts";
 import { shortened } from "../../base/encoding/text.ts";
 import type { KeyValueRecord } from "../../client/admin/export_format.ts";
+import { tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import { timeProblem, typedTime } from "../../proto/formats/typed_time.ts";
 import { CommandError } from "../exit.ts";
 import { atLine, LineError } from "../text_input.ts";
 import {
+  type ClosedName,
   EMPTY_INPUT,
   type ExportFrame,
   type Format,
@@ -44,6 +47,8 @@ const FORM =
 /** The first or the last line of an export. */
 const FRAME_REGEXP =
   /^{"revision":\d+,("endsWithChecksum":true|"crc32":(\d+))}$/;
+const CLOSED_NAME_REGEXP = /^{\s*"closedTenant(Base64)?"/;
+const SLASH = Buffer.from("/");
 const IF_EDITED = "If you have edited it, add --unverified";
 
 /**
@@ -71,9 +76,15 @@ export function exportLines(
           const { line, ordinal, text } = object;
           lastLine = line;
           checksum?.add(text);
-          if (line <= skipped) return [];
+          // The names are closed last, so a continued import needs the skipped names, too.
+          if (line <= skipped && !CLOSED_NAME_REGEXP.test(text)) return [];
           const record = parseRecord(text);
           if ("revision" in record) return record;
+          if ("closedTenant" in record) {
+            const closedTenant = place(record.closedTenant);
+            // Below a longer prefix, the name is no tenant.
+            return isTenantPrefix(closedTenant) ? { closedTenant } : [];
+          }
           return { ...record, key: place(record.key), line, ordinal };
         })
       );
@@ -131,12 +142,19 @@ class ExportChecksum {
  *
  * @throws {CommandError} if the line is invalid. The caller adds the line number.
  */
-export function parseRecord(line: string): KeyValueRecord | ExportFrame {
+export function parseRecord(
+  line: string,
+): KeyValueRecord | ExportFrame | ClosedName {
   const fields = fieldsOf(line);
   if (isFrame(fields)) {
     const revision = valueOf(fields, "revision");
     if (Number.isSafeInteger(revision)) return { revision: Number(revision) };
     throw new CommandError("revision is not an integer");
+  }
+  if (isClosedName(fields)) {
+    const closedTenant = joinBytes([bytesOf(fields, "closedTenant"), SLASH]);
+    if (isTenantPrefix(closedTenant)) return { closedTenant };
+    throw new CommandError("closedTenant is empty, or has a /");
   }
   refuseOtherFields(fields);
   const key = bytesOf(fields, "key");
@@ -149,6 +167,16 @@ export function parseRecord(line: string): KeyValueRecord | ExportFrame {
 function isFrame(fields: Fields): boolean {
   return fields.has("revision") &&
     fields.keys().every((name) => FRAME_FIELDS.has(name));
+}
+
+function isClosedName(fields: Fields): boolean {
+  return fields.size === 1 &&
+    (fields.has("closedTenant") || fields.has("closedTenantBase64"));
+}
+
+function isTenantPrefix(bytes: Uint8Array): boolean {
+  const prefix = toLatin1(bytes);
+  return tenantPrefixOf(prefix) === prefix && prefix !== "";
 }
 
 /** True if an object has the form that this module reads. */
@@ -176,7 +204,10 @@ function valueOf(fields: Fields, name: string): unknown {
   return json === undefined ? undefined : JSON.parse(json);
 }
 
-function bytesOf(fields: Fields, name: "key" | "value"): Uint8Array {
+function bytesOf(
+  fields: Fields,
+  name: "key" | "value" | "closedTenant",
+): Uint8Array {
   const json = fields.get(name);
   const base64 = valueOf(fields, `${name}Base64`);
   if (json !== undefined && base64 !== undefined) {

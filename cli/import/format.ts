@@ -34,6 +34,12 @@ export interface ExportFrame {
   readonly revision: number;
 }
 
+/** The line of an export with the name of an erased tenant. */
+export interface ClosedName {
+  /** The name with its `/`. */
+  readonly closedTenant: Uint8Array;
+}
+
 /**
  * Reads the pieces of a file's text, and yields many records at a time, which is much faster than
  * one by one. It leaves out the records that begin in the first `skipped` lines.
@@ -43,7 +49,7 @@ export interface ExportFrame {
 export type Format = (
   pieces: AsyncIterable<string>,
   skipped: number,
-) => AsyncIterable<readonly (ImportedRecord | ExportFrame)[]>;
+) => AsyncIterable<readonly (ImportedRecord | ExportFrame | ClosedName)[]>;
 
 /** How the rows of a table get their keys: the prefix, followed by the value of a field. */
 export interface KeyRule {

@@ -27,6 +27,7 @@ import { note, ProgressBar, StopSignals } from "../terminal.ts";
 import { PATIENT, summary } from "../transfer.ts";
 import { noteMomentBefore } from "../way_back.ts";
 import { lacksSeparator } from "../../client/calls/separator.ts";
+import { checkClosedNames, closeNames } from "./closed_names.ts";
 import { csvRecords } from "./csv_records.ts";
 import { exportLines } from "./export_lines.ts";
 import { checkRecords } from "./first_pass.ts";
@@ -82,6 +83,7 @@ export async function runImport(cli: ImportInvocation): Promise<number> {
       needsDistinctKeys: cli.flags.key !== undefined,
     });
     await checkNumbering(cli, client);
+    await checkClosedNames(source, { client, status });
     const progress = new ProgressBar("importing");
     await source.each(stop.abortSignal, async (record) => {
       if (isFirst) {
@@ -101,6 +103,7 @@ export async function runImport(cli: ImportInvocation): Promise<number> {
       note(`dkv: interrupted; ${source.hint()}`);
       return exitCodeOf(stop.received);
     }
+    await closeNames(source, client);
     await source.removeProgress();
     const { records } = writer;
     const text = summary("imported", { records, seconds });

@@ -52,6 +52,8 @@ export class ImportSource {
   takenLine = 0;
   /** The revision of the exported cluster; 0 if the lines read so far don't contain it. */
   revision = 0;
+  /** The prefixes of the export's closed tenants, as far as the lines have been read. */
+  closedTenants: Uint8Array[] = [];
   #target: string | undefined;
   #readBytes = 0;
   #savedMs = performance.now();
@@ -104,6 +106,11 @@ export class ImportSource {
     );
   }
 
+  /** True if an earlier command may have imported the beginning. */
+  get isContinued(): boolean {
+    return this.#skipped > 0;
+  }
+
   /** The fraction of the file that was read, from 0 to 1; null for a pipe. */
   get fraction(): number | null {
     return this.#file === null ? null : this.#readBytes / this.#file.bytes;
@@ -122,10 +129,13 @@ export class ImportSource {
       const text = readText(this.#bytes(), this.#encoding);
       const batches = this.#format(text, this.#skipped);
       let lastLine = this.takenLine = 0;
+      this.closedTenants = [];
       for await (const records of batches) {
         for (const record of records) {
           if ("revision" in record) this.revision = record.revision;
-          else {
+          else if ("closedTenant" in record) {
+            this.closedTenants.push(record.closedTenant);
+          } else {
             lastLine = record.line;
             this.takenLine = lastLine - 1;
             if (signal.aborted) return;

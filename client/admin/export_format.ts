@@ -5,6 +5,7 @@
  *     {"key":"user/ann","value":"Ann"}
  *     {"key":"code","value":"42","expiresAt":"2026-12-25T10:15:00.000Z"}
  *     {"keyBase64":"/wA=","valueBase64":"AAEC"}
+ *     {"closedTenant":"acme"}
  *     {"revision":1234,"crc32":2768625435}
  *
  * The first line of an export has a revision that the cluster had reached. An import into an unused
@@ -32,12 +33,13 @@ export interface KeyValueRecord {
 /** Continues a CRC-32 with the UTF-8 of a text, as `node:zlib` does, which browsers lack. */
 type Crc32 = (text: string, crc: number) => number;
 
-/** Formats the lines of one export, without their newlines. An export without records is empty. */
+/** Formats the lines of one export, without their newlines. Without records or names, it is empty. */
 export class ExportWriter {
   readonly #revision: number;
   readonly #crc32: Crc32;
   #crc = 0;
   #records = 0;
+  #isEmpty = true;
 
   constructor(revision: number, crc32: Crc32) {
     this.#revision = revision;
@@ -49,10 +51,27 @@ export class ExportWriter {
     return this.#records;
   }
 
-  /** Returns the line of a record; for the first record, after the first line of the export. */
+  /** True until a record or a closed name is added. */
+  get isEmpty(): boolean {
+    return this.#isEmpty;
+  }
+
+  /** Returns the line of a record, after the first line of the export if that is still missing. */
   add(record: KeyValueRecord): string[] {
-    const lines = [formatRecord(record)];
-    if (this.#records++ === 0) {
+    this.#records++;
+    return this.#addLine(formatRecord(record));
+  }
+
+  /** Like `add`, for the name of an erased tenant. `prefix` is that name with its `/`. */
+  addClosedTenant(prefix: Uint8Array): string[] {
+    const fields = bytesField("closedTenant", prefix.subarray(0, -1));
+    return this.#addLine(escaped(JSON.stringify(fields)));
+  }
+
+  #addLine(added: string): string[] {
+    const lines = [added];
+    if (this.#isEmpty) {
+      this.#isEmpty = false;
       lines.unshift(
         JSON.stringify({ revision: this.#revision, endsWithChecksum: true }),
       );
@@ -63,7 +82,7 @@ export class ExportWriter {
 
   /** Returns the last line, unless the export is empty. */
   end(): string[] {
-    if (this.#records === 0) return [];
+    if (this.#isEmpty) return [];
     return [JSON.stringify({ revision: this.#revision, crc32: this.#crc })];
   }
 }

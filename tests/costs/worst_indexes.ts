@@ -6,6 +6,7 @@
 
 import { Buffer } from "node:buffer";
 import { KIB, LIMITS } from "../../base/limits.ts";
+import { closeTenant } from "../../client/admin/closed_tenants.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { del, delRange, indexQuery, put } from "../store/requests.ts";
 import {
@@ -238,9 +239,14 @@ function* erasing(user: User): Generator<WorstRequest, void> {
     send: () => user.kv.tenants.erase("app"),
   };
   yield {
+    name: "the closing of a name",
+    covers: "closeTenant KeyValue.CloseTenant",
+    send: () => closeTenant(user.kv, new TextEncoder().encode("app/")),
+  };
+  yield {
     name: "the reopening of a tenant",
     covers: "reopenTenant KeyValue.ReopenTenant",
-    send: () => user.kv.tenants.reopen("app"),
+    send: () => user.root.tenants.reopen("app"),
   };
 }
 

@@ -242,6 +242,10 @@ async function limitedUser(dkv: CommandLine, kv: Client): Promise<void> {
   await ann.exits("tenant erase t7", 2, /Add --yes/);
   await ann.prints("tenant erase t7 --yes", "2 items deleted\n");
   assertMatch((await ann.run("put t7/a b")).err, /dkv tenant reopen/);
-  await ann.prints("tenant reopen t7", "The tenant t7 is open\n");
+  assertMatch((await ann.run("tenant reopen t7")).err, /no permission/);
+  await ann.with({ env: { DKV_USER: "root" } }).prints(
+    "tenant reopen t7",
+    "The tenant t7 is open\n",
+  );
   await ann.prints("put t7/a b");
 }

@@ -55,6 +55,9 @@ Deno.test("export_lines: an invalid line is refused with the reason", () => {
       /expiresAt is not a time with its zone/,
     ]),
     ['{"key":"a","value":"","expiresAt":"2031-11-31T00:00Z"}', /doesn't exist/],
+    ['{"closedTenant":"a/b"}', /closedTenant is empty, or has a/],
+    ['{"closedTenant":""}', /closedTenant is empty, or has a/],
+    ['{"closedTenant":"a","key":"a","value":""}', /unknown field/],
     ...['"1930385700000"', "1930385700", "60000", "0", "-1"].map((
       ms,
     ): [string, RegExp] => [

@@ -283,7 +283,11 @@ export const KINDS: Readonly<Record<string, Kind>> = {
       handleOnce(place, { options: { keepIdMs: HOUR_MS }, handler() {} }),
     async observe(place) {
       await enqueue(place);
-      return { duplicates: await place.kv.queue(place.name).cancel("job") };
+      const queue = place.kv.queue(place.name);
+      // A cancel would also free the kept id.
+      return {
+        duplicates: await queue.get("job") && await queue.cancel("job"),
+      };
     },
     keyOf: ({ name }) => `queue:${name}/`,
     notice: /1 queue with .* kept ids/,
@@ -342,6 +346,12 @@ export const KINDS: Readonly<Record<string, Kind>> = {
       stack.use(await kv.election(name).campaign("ann", { ttlMs: HOUR_MS })),
     observe: async ({ kv, name }) => (await kv.election(name).leader())?.text(),
     notice: /1 lock or election/,
+  },
+
+  "Closed names": {
+    create: ({ kv, name }) => kv.tenants.erase(name),
+    observe: ({ kv, name }) =>
+      kv.tenants.of(name).rename("missing", "other").catch(({ code }) => code),
   },
 
   "Users and roles": {
