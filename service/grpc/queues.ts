@@ -7,7 +7,6 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { BUILT_IN_ZONES } from "../../base/time/built_in_zones.ts";
 import { CronSchedule, type CronTiming } from "../../base/time/cron.ts";
 import type { TimeZones } from "../../base/time/time_zone.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -88,7 +87,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
     inspect({ service, queue, ...options }, function* (views) {
       const schedules = request.skipSchedules
         ? []
-        : yield* schedulesOf(queue, { views, zones: BUILT_IN_ZONES });
+        : yield* schedulesOf(queue, { views, zones: service.timeZones() });
       const { queues, timeline } = views;
       const ownSettings = queues.ownSettings(queue);
       return {
