@@ -162,7 +162,7 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
    * import { connect } from "@dkv/client";
    *
    * const kv = await connect("127.0.0.1:50051");
-   * await kv.put("acme/fee/late", '{"euros":2}');
+   * await kv.tenants.of("acme").put("fee/late", '{"euros":2}');
    * const toCents = ({ euros, ...old }: { euros: number }) => ({ ...old, cents: 100 * euros });
    * await kv.tenants.collection("fee/", undefined, { upgrades: [toCents] }).migrate();
    * console.log((await kv.get("acme/fee/late"))?.text()); // {"cents":200,"$v":1}

@@ -19,12 +19,13 @@ const limit = rateLimit({
   windowMs: 600_000,
   limit: 100,
 });
-// The first copy of the server chooses the secret that signs the cookies.
-await client.putIfAbsent("shop/secret", crypto.randomUUID());
+// The first copy of the server chooses the secret that signs the cookies. Its key has no `/`, so
+// it belongs to no shop.
+await client.putIfAbsent("cookie-secret", crypto.randomUUID());
 
 const app = express().use(session({
   store: new DkvSessionStore({ client }),
-  secret: (await client.get("shop/secret")).text(),
+  secret: (await client.get("cookie-secret")).text(),
   cookie: { maxAge: 3_600_000, sameSite: "strict" },
   resave: false,
   saveUninitialized: false,

@@ -39,7 +39,7 @@ interface Workload {
 const WORKLOADS: Readonly<Record<BulkWorkload, Workload>> = {
   "delete by prefix": {
     deletesAll: true,
-    run: ({ kv }) => kv.deleteRange({ prefix: `${TENANT}/${USER_PREFIX}` }),
+    run: ({ kv }) => kv.tenants.of(TENANT).deleteRange({ prefix: USER_PREFIX }),
   },
   "erase of a tenant": {
     deletesAll: true,

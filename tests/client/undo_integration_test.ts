@@ -11,6 +11,7 @@ import { eventually } from "../harness/cluster.ts";
 import { SEED } from "../harness/seed.ts";
 import { Random } from "../sim/random.ts";
 import { clientSteps, inEachKind, keysOf, rejectsWith } from "./helpers.ts";
+import { tenantsBeside } from "./tenants/other_client.ts";
 
 const NOTHING = { reverted: 0, revision: undefined };
 
@@ -250,7 +251,7 @@ interface Account {
 
 /** The upgrade halves the unit of `amount`. */
 const accountsOf = (kv: Client) =>
-  kv.tenants.collection<Account>("account/", undefined, {
+  tenantsBeside(kv).collection<Account>("account/", undefined, {
     upgrades: [({ amount }: Account) => ({ amount: 2 * amount })],
   });
 

@@ -19,6 +19,7 @@ import {
   userOf,
 } from "../harness/user_records.ts";
 import { Random } from "../sim/random.ts";
+import { tenantsBeside } from "../client/tenants/other_client.ts";
 
 /** The keys of all stored records begin with this prefix. */
 export const STORED_PREFIX = "stored";
@@ -30,7 +31,7 @@ const KEYS_PER_WRITER = 200;
 const PAUSE_MS = 40;
 
 function declareUsers(kv: Client) {
-  return kv.tenants.collection(USER_PREFIX, unchecked<User>(), {
+  return tenantsBeside(kv).collection(USER_PREFIX, unchecked<User>(), {
     indexes: USER_INDEXES,
   });
 }

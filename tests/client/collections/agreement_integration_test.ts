@@ -18,6 +18,7 @@ import {
   rejectsWith,
 } from "../helpers.ts";
 import { commitsBesideWriters } from "./busy_writers.ts";
+import { tenantsBeside } from "../tenants/other_client.ts";
 
 const User = z.object({ email: z.string(), phone: z.string().optional() });
 const UNIQUE = { email: { unique: true }, phone: { unique: true } } as const;
@@ -150,7 +151,9 @@ clientSteps("stale indexes", {
   },
 
   async "one valid record stands for a missing field, in all tenants"(kv) {
-    const members = kv.tenants.collection("gap/", User, { indexes: UNIQUE });
+    const members = tenantsBeside(kv).collection("gap/", User, {
+      indexes: UNIQUE,
+    });
     await kv.put("t0/gap/invalid", "{}");
     await times(3, (at) => putOld(kv, `t${at}/gap/`, 30));
     await members.ready();
@@ -280,7 +283,9 @@ clientSteps("stale indexes", {
   async "a commit notices a record that has made its query stale"(kv, cluster) {
     await using old = await open(cluster);
     const options = { upgrades: [(old: object) => old], indexes: { plan: {} } };
-    const plans = kv.tenants.collection("commit/", Plan, options).of("ann");
+    const plans = tenantsBeside(kv).collection("commit/", Plan, options).of(
+      "ann",
+    );
     const free = { equals: "free" };
     const queries = [
       (tx: Tx) => plans.in(tx).by("plan").count(free),
@@ -469,7 +474,7 @@ clientSteps("stale indexes", {
   ) {
     await using kv = await create(cluster, "split", { shards: 1 });
     const options = { upgrades: [countedUpgrade()], indexes: UNIQUE };
-    const members = kv.tenants.collection("m/", User, options);
+    const members = tenantsBeside(kv).collection("m/", User, options);
     const tenants = ["a", "b", "c", "d", "e", "f"];
     for (const name of tenants) await kv.put(`${name}/m/1`, '{"email":"ann"}');
     await members.ready();
@@ -493,7 +498,7 @@ clientSteps("stale indexes", {
     await admin.tenants.collection("own/", User, options).ready();
     const keys = { prefix: "ann/" };
     await asUserOf({ cluster, database: "default", keys }, async (kv) => {
-      const own = kv.tenants.collection("own/", User, options).of("ann");
+      const own = tenantsBeside(kv).collection("own/", User, options).of("ann");
       const put = () => own.put("1", { email: "a", phone: "1" });
       await eventually(
         "the steady state",

@@ -12,6 +12,7 @@ import {
 } from "../../harness/cluster.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { CLUSTER_NEEDS, needs } from "../../harness/needs.ts";
+import { tenantsBeside } from "./other_client.ts";
 
 /** True if a row of any table has a text. */
 function isInRows(path: string, text: string): boolean {
@@ -32,7 +33,7 @@ clusterTest(
   async (cluster) => {
     using _limits = smallerLimits({ purgeDelayMs: 500 });
     await using kv = await connect(cluster.addresses);
-    const members = kv.tenants.collection("member/", undefined, {
+    const members = tenantsBeside(kv).collection("member/", undefined, {
       indexes: { email: { unique: true } },
     });
     for (const tenant of ["leaver", "stayer"]) {
@@ -56,7 +57,7 @@ clusterTest(
     const record = JSON.stringify({ email: "ann@leaver.example" });
     await kv.put("leaver/member/1", record);
     await kv.put("leaver/member/2", record);
-    const members = kv.tenants.collection("member/", undefined, {
+    const members = tenantsBeside(kv).collection("member/", undefined, {
       indexes: { email: { unique: true } },
     });
     await assertRejects(

@@ -3,6 +3,7 @@
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { Admin } from "../../../client/admin.ts";
+import { closeTenant } from "../../../client/admin/closed_tenants.ts";
 import { type Client, connect } from "../../../client/client.ts";
 import { History } from "../../../client/history.ts";
 import { CommandLine } from "../../cli/command_line.ts";
@@ -16,6 +17,7 @@ import {
   passedMoment,
   rejectsWith,
 } from "../helpers.ts";
+import { tenantsBeside } from "./other_client.ts";
 
 async function assertClosed(kv: Client, tenant: string): Promise<void> {
   await rejectsWith("TENANT_ERASED", kv.put(`${tenant}/late`, ""));
@@ -25,7 +27,7 @@ clientSteps("erased tenants", {
   "each write of the client is refused, and reads and deletes go on":
     inEachLayout(async (kv) => {
       const acme = kv.tenants.of("acme");
-      const members = kv.tenants.collection("member/", undefined, {
+      const members = tenantsBeside(kv).collection("member/", undefined, {
         indexes: { email: { unique: true } },
       }).of("acme");
       const mail = kv.tenants.queue("mail").of("acme");
@@ -65,7 +67,7 @@ clientSteps("erased tenants", {
 
   "a migration of all tenants goes on when one of them is erased": inEachLayout(
     async (kv) => {
-      const items = kv.tenants.collection<number>("item/");
+      const items = tenantsBeside(kv).collection<number>("item/");
       const tenants = ["first", "leaving", "other"];
       for (const tenant of tenants) await items.of(tenant).put("a", 1);
       const { rewritten, unchanged } = await items.migrate(
@@ -100,6 +102,65 @@ clientSteps("erased tenants", {
     await jobs.of("runner").enqueue("");
     await ended.promise;
     assertEquals(await keysOf(kv, ""), []);
+  },
+
+  "an export carries the closed names of its range": inEachLayout(
+    async (kv, { cluster, database }) => {
+      const dkv = new CommandLine(cluster),
+        file = cluster.path(`${database}.jsonl`);
+      await kv.put("_login/token", "acme");
+      for (const name of ["acme", "ärger"]) await kv.tenants.erase(name);
+      const lines = async (prefix: string) =>
+        (await dkv.run(`export ${prefix} --database ${database}`)).out.split(
+          "\n",
+        ).slice(1, -2);
+      assertEquals(await lines("acme/"), ['{"closedTenant":"acme"}']);
+      assertEquals(await lines("acme/member/"), []);
+      await dkv.run(`export --file '${file}' --database ${database}`);
+
+      await using copy = await create(cluster, `${database}-copy`, {
+        shards: 2,
+      });
+      const run = (more = "") =>
+        dkv.run(`import '${file}' --database ${database}-copy ${more}`);
+      await copy.put("acme/plan", "another customer");
+      assertMatch((await run()).err, /acme is erased in the export/);
+      assertEquals(await keysOf(copy, ""), ["acme/plan"]);
+      await copy.delete("acme/plan");
+      // A continued import closes the names of the lines that it skips, too.
+      for (const more of ["--skip-lines 4", ""]) {
+        assertEquals((await run(more)).code, 0);
+        for (const name of ["acme", "ärger"]) await assertClosed(copy, name);
+      }
+      assertEquals(await keysOf(copy, ""), ["_login/token"]);
+      await kv.databases.delete(`${database}-copy`);
+    },
+  ),
+
+  async "an unfinished erase moves with its keys, and under a new name"(
+    kv,
+    cluster,
+  ) {
+    const dkv = new CommandLine(cluster), file = cluster.path("wayne.jsonl");
+    await kv.put("wayne/a", "");
+    await closeTenant(kv, new TextEncoder().encode("wayne/"));
+    await dkv.run(`export wayne/ --file '${file}'`);
+    for (const prefix of ["stark/", "old/wayne/"]) {
+      assertEquals(
+        (await dkv.run(
+          `import '${file}' --old-prefix wayne/ --prefix ${prefix}`,
+        )).code,
+        0,
+      );
+    }
+    await assertClosed(kv, "stark");
+    await kv.put("old/open", "");
+    assertEquals(await keysOf(kv, ""), [
+      "old/open",
+      "old/wayne/a",
+      "stark/a",
+      "wayne/a",
+    ]);
   },
 
   async "etcd's API and an import are refused"(kv, cluster) {

@@ -1,6 +1,6 @@
 /**
- * For tests that use collections for all tenants beside collections with any prefix, which one
- * client refuses.
+ * For tests that use collections for all tenants beside collections or plain writes with any
+ * prefix, which one client refuses.
  *
  * @module
  */

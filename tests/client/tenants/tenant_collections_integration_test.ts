@@ -18,6 +18,7 @@ import {
   type Layout,
   rejectsWith,
 } from "../helpers.ts";
+import { tenantsBeside } from "./other_client.ts";
 
 const TENANTS = ["acme", "bärn", "c", "d", "e", "f", "g", "h"];
 const ANN = { email: "ann", team: "red" };
@@ -25,7 +26,7 @@ const BOB = { email: "bob", team: "red" };
 
 function membersOf(kv: Client) {
   const Member = z.object({ email: z.string(), team: z.string() });
-  return kv.tenants.collection("member/", Member, {
+  return tenantsBeside(kv).collection("member/", Member, {
     indexes: { email: { unique: true }, team: {} },
   });
 }
@@ -124,7 +125,7 @@ clientSteps("tenant collections", {
   "failed indexes name their tenants, and a release without them goes on writing":
     inEachLayout(async (kv, layout) => {
       const ticket = { email: "ann", tags: ["a"], words: ["b"], isOpen: true };
-      const running = kv.tenants.collection<object>("ticket/");
+      const running = tenantsBeside(kv).collection<object>("ticket/");
       const failed = Array.from({ length: 12 }, (_, at) => `ä${10 + at}`);
       for (const [at, tenant] of [...failed, "auth2"].entries()) {
         const record = at % 2 ? { email: "ann" } : { ...ticket, email: null };
@@ -133,7 +134,7 @@ clientSteps("tenant collections", {
       await kv.tenants.erase("auth2");
       await kv.put("auth/ticket/1", json(ticket));
       await running.of("globex").put("1", { email: "ann" });
-      const next = kv.tenants.collection("ticket/", undefined, {
+      const next = tenantsBeside(kv).collection("ticket/", undefined, {
         indexes: {
           email: { unique: true },
           search: { fields: ["tags", "words"] },

@@ -11,10 +11,12 @@ import {
   inEachLayout,
   rejectsWith,
 } from "../helpers.ts";
+import { tenantsBeside } from "./other_client.ts";
 
 const TENANTS = Array.from({ length: 250 }, (_, at) => `t${100 + at}`);
 
-const faresIn = (kv: Client) => kv.tenants.collection("fare/", z.number());
+const faresIn = (kv: Client) =>
+  tenantsBeside(kv).collection("fare/", z.number());
 
 /** Gives each tenant a fare of 2 euros, between two other keys. */
 async function fill(kv: Client): Promise<void> {
@@ -101,7 +103,7 @@ clientSteps("tenant migrations", {
       await Promise.all(
         TENANTS.map((tenant) => kv.put(`${tenant}/fare/OSL`, '{"price":2}')),
       );
-      const fares = kv.tenants.collection("fare/", undefined, {
+      const fares = tenantsBeside(kv).collection("fare/", undefined, {
         upgrades: [({ price }: { price: number }) => ({ price: 100 * price })],
       });
       const results = await Promise.all([
@@ -126,7 +128,7 @@ clientSteps("tenant migrations", {
       fares.of("t100"),
       fares.of("t101"),
       kv.tenants.of("fare").collection(""),
-      kv.tenants.collection("rent/"),
+      tenantsBeside(kv).collection("rent/"),
     ];
     for (const source of all.slice(0, 2)) {
       const { cursor } = await source.migrate(undefined, { limit: 1 });
@@ -150,7 +152,7 @@ clientSteps("tenant migrations", {
   "a second release renames a field, and fills an index with a default":
     inEachLayout(async (kv) => {
       const tenants = TENANTS.slice(0, 10);
-      const old = kv.tenants.collection(
+      const old = tenantsBeside(kv).collection(
         "ticket/",
         z.object({ title: z.string() }),
       );
@@ -161,7 +163,7 @@ clientSteps("tenant migrations", {
         subject: z.string(),
         rank: z.int().default(3),
       });
-      const tickets = kv.tenants.collection("ticket/", Ticket, {
+      const tickets = tenantsBeside(kv).collection("ticket/", Ticket, {
         indexes: { rank: {} },
       });
       await tickets.ready();

@@ -87,7 +87,10 @@ clientSteps("tenants", {
     ];
     const others = ["_x8", "auth2", "author", "sess"];
     for (const name of [...reserved, ...others]) {
-      await kv.put(`${name}/user/1`, "1");
+      const own = others.includes(name)
+        ? tenants.of(name)
+        : kv.prefix(`${name}/`);
+      await own.put("user/1", "1");
       await kv.prefix(`${name}/`).queue(jobs.name).enqueue("");
     }
     for (const name of reserved) {

@@ -9,6 +9,7 @@ import {
   operationsTest,
 } from "../../harness/operations.ts";
 import { type Direction, Proxy } from "../../harness/proxy.ts";
+import { tenantsBeside } from "../../client/tenants/other_client.ts";
 
 const Member = z.object({ email: z.string() });
 const FILES = 30;
@@ -58,7 +59,7 @@ operationsTest(
       database: "events",
       timeoutMs: 60_000,
     });
-    const staff = kv.tenants.collection("staff/", Member, {
+    const staff = tenantsBeside(kv).collection("staff/", Member, {
       indexes: { email: { unique: true } },
     }).of("ann");
     const mails = kv.tenants.queue("mails").of("ann");
