@@ -56,6 +56,7 @@ export type BatchStamp = Pick<
   | "closesErasedTenants"
   | "keepsTenantsClosed"
   | "cancelsEveryState"
+  | "limitsJsonParts"
 >;
 
 /** The most bytes that the protobuf tag and length before a command take in a batch. */
@@ -102,6 +103,7 @@ export function encodeCommandBatch(
     closesErasedTenants,
     keepsTenantsClosed,
     cancelsEveryState,
+    limitsJsonParts,
   }: BatchStamp = {},
 ): Uint8Array {
   assert(timeMs >= 0, () => `Log time is negative: ${timeMs}`);
@@ -120,6 +122,7 @@ export function encodeCommandBatch(
   if (closesErasedTenants) writer.nonzero(13, 1);
   if (keepsTenantsClosed) writer.nonzero(14, 1);
   if (cancelsEveryState) writer.nonzero(20, 1);
+  if (limitsJsonParts) writer.nonzero(21, 1);
   return writer.finish();
 }
 

@@ -27,6 +27,8 @@ export interface LogEntryRules {
   readonly keepsTenantsClosed: boolean;
   /** A cancel applies to a message in any state (`queues/change_messages.ts`). */
   readonly cancelsEveryState: boolean;
+  /** A new value under an index has at most `indexedJsonPartsMax` parts. */
+  readonly limitsJsonParts: boolean;
 }
 
 /** The rules of a log entry. An entry that lacks a field is from before that rule. */
@@ -39,5 +41,6 @@ export function rulesOf(batch: CommandBatch | null): LogEntryRules {
     closesErasedTenants: batch?.closesErasedTenants ?? false,
     keepsTenantsClosed: batch?.keepsTenantsClosed ?? false,
     cancelsEveryState: batch?.cancelsEveryState ?? false,
+    limitsJsonParts: batch?.limitsJsonParts ?? false,
   };
 }

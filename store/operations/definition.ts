@@ -92,6 +92,8 @@ export interface CommandContext {
   readonly deferReads: boolean;
   /** True if the store has just deleted all expired records of the command's queries. */
   readonly areExpiredRecordsGone?: boolean;
+  /** True if the command only puts values from the history, which limits for new values spare. */
+  readonly writesEarlierValues?: boolean;
 }
 
 /**

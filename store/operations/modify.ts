@@ -126,7 +126,9 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
       // first addition, and not after its last.
       ttlMs: lease ? undefined : request.ttlMs,
     };
-    const error = execution.announcePut(write, request.requiredIndexes) ??
+    const { requiredIndexes } = request;
+    const from = keepsValue(request) ? key : undefined;
+    const error = execution.announcePut(write, { requiredIndexes, from }) ??
       execution.chargeBytes(value.length);
     if (error !== null) return error;
     const isRenewal = onlySetsExpiry(request) &&

@@ -37,7 +37,7 @@ export const PUT: OperationDefinition<PutRequest> = {
 
   apply(request, execution) {
     const { revision } = execution;
-    const error = execution.announcePut(request, request.requiredIndexes);
+    const error = execution.announcePut(request, request);
     if (error !== null) return error;
     const readPrevious = execution.selectReplaced(
       request.returnPrevious && request.key,

@@ -42,7 +42,7 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     const write = { key: to, value, lease: record.lease };
     // `chargeBytes` counts the copied value against the transaction's limit of bytes. Without it,
     // one small transaction could make every replica copy hundreds of large values.
-    const error = execution.announcePut(write) ??
+    const error = execution.announcePut(write, { from }) ??
       execution.chargeBytes(value.length);
     if (error !== null) return error;
     execution.announceDelete(rangeOf(from));

@@ -52,7 +52,10 @@ export function defineRevert(
         stepBudget,
       });
       const revision = mvcc.revision + 1;
-      const work = transact.apply(spared, context);
+      const work = transact.apply(spared, {
+        ...context,
+        writesEarlierValues: true,
+      });
       const result = isSteps(work) ? yield* work : work;
       // An erased tenant is closed to new keys. In log entries without the rule
       // `keepsTenantsClosed`, a revert that puts one of its keys opens it again.

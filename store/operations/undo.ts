@@ -66,7 +66,10 @@ export function defineUndo(
         return { type: "transact", revision, succeeded: false, results: [] };
       }
       if (!Array.isArray(writes)) return writes;
-      const work = transact.apply(transactionOf(writes), context);
+      const work = transact.apply(transactionOf(writes), {
+        ...context,
+        writesEarlierValues: true,
+      });
       const result = isSteps(work) ? yield* work : work;
       // An erased tenant is closed to new keys (`../deletes/closed_tenants.ts`). In log entries
       // without the rule `keepsTenantsClosed`, which cluster version 16 and later set, an undo that

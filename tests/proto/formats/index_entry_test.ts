@@ -252,7 +252,7 @@ Deno.test("index entries: a range with one bound stays within the type of that b
 });
 
 Deno.test("index entries: a record with too many parts is refused, but text has no parts", () => {
-  using _limits = smallerLimits({ indexedJsonPartsMax: 4 });
+  using _limits = smallerLimits({ storedJsonPartsMax: 4 });
   const isRefused = (other: unknown) => {
     const value = new TextEncoder().encode(JSON.stringify({ a: 1, other }));
     return isUnindexable(

@@ -509,3 +509,83 @@ Deno.test("indexes: an error of the disk during a query stops the replica, and i
     }
   }
 });
+
+/** Applies a log entry with the rule `limitsJsonParts`. */
+function limited(store: Store, ...requests: Request[]): string[] {
+  const commands = requests.map((request, id) => (
+    { origin: 1, id, caller: TRUSTED, writeId: null, request }
+  ));
+  const batch = { timeMs: 0, commands, limitsJsonParts: true };
+  const entry = { index: store.appliedIndex + 1, term: 1, batch };
+  return applyAtOnce(store, entry).results.map(({ result }) => outcome(result));
+}
+
+/** A record with this many objects, arrays and commas. */
+function withParts(key: string, parts: number) {
+  return put(key, JSON.stringify({ n: 1, rest: Array(parts - 2).fill(0) }));
+}
+
+Deno.test("indexes: a new value has fewer parts than a stored record may have", () => {
+  const { store } = emptyStore(), max = LIMITS.indexedJsonPartsMax;
+  const large = (key: string) => withParts(key, max + 1);
+  const rename = (from: string, to: string) =>
+    transact({ type: "rename", from, to });
+  const modify = (name: "touch" | "set", operand: Uint8Array) =>
+    transact(
+      {
+        type: "modify",
+        key: "u/old",
+        function: name,
+        operand,
+        encoding: "decimal",
+        returnPrevious: false,
+      },
+    );
+  assertEquals(limited(store, large("u/built"), large("plain")), [
+    "ok",
+    "ok",
+  ]);
+  limited(store, create(PLAIN));
+  for (let steps = 0; store.indexWork.hasBuilds; steps++) {
+    assertLess(steps, 100);
+    limited(store, ADVANCE);
+  }
+  // An entry without the rule, as in an old journal.
+  assertEquals(outcomes(store, large("u/old")), ["ok"]);
+
+  const refused = [
+    large("u/new"),
+    large("u/old"),
+    transact(record("small", 1), large("u/new")),
+    modify("set", large("").value),
+    rename("plain", "u/new"),
+  ];
+  assertEquals(
+    limited(store, ...refused),
+    refused.map(() => "INDEX_VALUE_INVALID"),
+  );
+  const allowed = [
+    withParts("u/most", max),
+    modify("touch", new Uint8Array()),
+    rename("u/old", "u/renamed"),
+    record("built", 0),
+  ];
+  assertEquals(limited(store, ...allowed), allowed.map(() => "ok"));
+  assertEquals(entriesOf(store, PLAIN), ["built", "most", "renamed"]);
+
+  const { key, value } = large("u/renamed");
+  const takeBack: (() => Request)[] = [
+    () => ({
+      type: "undo",
+      revision: store.revision,
+      keys: [{ key, value, lease: 0n }],
+    }),
+    () => ({ type: "revert", transaction: transact(large(key)) }),
+  ];
+  for (const request of takeBack) {
+    assertEquals(limited(store, del(key)), ["ok"]);
+    assertEquals(entriesOf(store, PLAIN), ["built", "most"]);
+    assertEquals(limited(store, request()), ["ok"]);
+    assertEquals(entriesOf(store, PLAIN), ["built", "most", "renamed"]);
+  }
+});

@@ -30,6 +30,14 @@ interface Rule {
 }
 
 const RULES: Record<string, Rule> = {
+  "an indexed record with more than 100,000 parts": {
+    async write(kv) {
+      await kv.indexes.create({ prefix: "parts/", name: "n", fields: ["n"] });
+      const record = { n: 1, rest: Array(100_000).fill(0) };
+      await kv.put("parts/large", JSON.stringify(record));
+    },
+    outcomes: { old: "stored", new: "INDEX_VALUE_INVALID" },
+  },
   "a commit of a job that was cancelled while it ran": {
     async write(kv) {
       const queue = kv.queue(crypto.randomUUID());
