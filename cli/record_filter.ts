@@ -10,14 +10,18 @@ import {
   totalStored,
 } from "../client/admin/stored_scan.ts";
 import type { Entry } from "../client/calls/result.ts";
-import type { Client } from "../client/client.ts";
+import type { Client, Totals } from "../client/client.ts";
 import { encodeExtendedJson } from "../proto/formats/extended_json.ts";
 import { namesOf } from "../proto/formats/field_path.ts";
 import {
   type ConditionMessage,
   pathsOf,
 } from "../proto/formats/filter_message.ts";
-import { typedCondition, typedFields } from "../proto/formats/index_text.ts";
+import {
+  LOCAL_TIME,
+  typedCondition,
+  typedFields,
+} from "../proto/formats/index_text.ts";
 import { UsageError } from "./exit.ts";
 import { KEY_COLUMN } from "./csv_cells.ts";
 import { checkFields } from "./field_values.ts";
@@ -51,8 +55,6 @@ export const FILTER_DETAILS =
 
 /** Splits a test such as `age>=18` into its field, its operator and its value. */
 const TEST = /^\s*("(?:[^"\\]|\\.)+"|[^\s=!<>~]+)\s*(!=|>=|<=|[=<>~])(.+)$/s;
-/** A day, or a time without its zone. */
-const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:[\d:.]+))?$/;
 const OPERANDS = {
   ">": "gt",
   ">=": "gte",
@@ -97,6 +99,14 @@ function conditionOf(word: string): ConditionMessage {
       .map((value) => shellWord(left + operator + value));
     throw new UsageError(
       `Cannot read --filter ${word}, because a date needs a time and its zone. For dates, write ${asDate}; for texts, ${asText}`,
+    );
+  }
+  const quoted = JSON.stringify(right?.trim());
+  if (!typed && left && typedCondition(`${left}=${quoted}`)) {
+    throw new UsageError(
+      `Cannot read --filter ${word}, because its value is no number, no date such as 2026-12-25T10:15:00Z, and no plain word. For a text, write ${
+        shellWord(left + operator + quoted)
+      }`,
     );
   }
   if (!typed) {
@@ -184,12 +194,13 @@ export function hasTotals(
 
 /**
  * Prints the number of matches, or with `--of` or `--group-by`, a line for each group. A repeated
- * flag gives arrays in JSON, and in the table, a column for each of its fields.
+ * flag gives arrays in JSON, and in the table, a column for each of its fields. Returns false if
+ * nothing matches.
  */
 export async function printTotals(
   cli: Invocation<typeof TOTALS_FLAGS>,
   { client, ...scan }: StoredScanOptions & { readonly client: Client },
-): Promise<void> {
+): Promise<boolean> {
   const { of, "group-by": groupBy, each } = cli.flags;
   const fields = [...of, ...groupBy].concat(each ?? []);
   const optionOf = (fields: readonly string[]) =>
@@ -201,7 +212,16 @@ export async function printTotals(
     each,
     onOtherTypes,
   });
-  if (totals.length === 0) return note("dkv: no record matches");
+  if (totals.length === 0) note("dkv: no record matches");
+  else await printGroups(cli, totals);
+  return totals.some(({ count }) => count > 0);
+}
+
+async function printGroups(
+  cli: Invocation<typeof TOTALS_FLAGS>,
+  totals: readonly Totals<unknown, unknown>[],
+): Promise<void> {
+  const { of, "group-by": groupBy } = cli.flags;
   const names = [
     ...groupBy.length === 0 ? [] : ["group"] as const,
     "count",

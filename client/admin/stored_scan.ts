@@ -10,8 +10,10 @@ import { describeNames } from "../../proto/formats/field_path.ts";
 import type { ConditionMessage } from "../../proto/formats/filter_message.ts";
 import type { PropertyPath } from "../../proto/formats/record_fields.ts";
 import { NULL_TYPE } from "../../proto/formats/sortable_value.ts";
+import { inTenant } from "../../proto/formats/tenant.ts";
 import { limitsOf } from "../calls/arguments.ts";
-import type { Keys } from "../calls/keys.ts";
+import { keyOf, type Keys, nameOf, toKeys } from "../calls/keys.ts";
+import { Prefix } from "../calls/prefix.ts";
 import type { Entry } from "../calls/result.ts";
 import {
   openScan,
@@ -32,6 +34,7 @@ import {
   totalsOf,
   type UncheckedTotals,
 } from "../operations/totals_options.ts";
+import { readTenants, type TenantWalk } from "../tenants/across_tenants.ts";
 
 /** One value and several values of each type, by the numbers of `sortable_value.ts`. */
 const TYPE_NAMES = [
@@ -53,6 +56,8 @@ export interface StoredScanOptions
   readonly records:
     | Keys
     | IndexFilter & Searched & { readonly index: IndexDefinition };
+  /** If set, `records` is scanned within each of these tenants: see {@linkcode inOneTenant}. */
+  readonly tenants?: TenantWalk["tenants"] | undefined;
   readonly conditions: readonly ConditionMessage[];
   readonly reverse?: boolean | undefined;
   readonly limit?: number | undefined;
@@ -132,10 +137,43 @@ function sentenceOf({ names, ownTypes, metTypes }: FieldCondition): string {
   } with ${own}, but the scan met only ${met} there`;
 }
 
+/** Puts a tenant before some keys, or in place of the placeholder of a declared index. @internal */
+export function inOneTenant<Records extends StoredScanOptions["records"]>(
+  records: Records,
+  tenant: string,
+): Records {
+  const start = `${tenant}/`;
+  if (!("index" in records)) {
+    return toKeys(new Prefix(start).range(records)) as Records;
+  }
+  const prefix = keyOf(inTenant(nameOf(records.index.prefix), nameOf(start)));
+  return { ...records, index: { ...records.index, prefix } };
+}
+
+type FilteredScan = StoredScanOptions & { readonly filter: ScanFilter };
+
+/** The scans of all tenants share the filter, and so their totals. */
+async function* scanTenants(
+  client: KeyReader,
+  { tenants, ...options }: FilteredScan,
+): AsyncGenerator<ScannedRecord, void, undefined> {
+  const scans = readTenants(
+    { ...limitsOf(options), tenants: tenants! },
+    (tenant, limits) =>
+      open(client, {
+        ...options,
+        ...limits,
+        records: inOneTenant(options.records, tenant),
+      }),
+  );
+  for await (const scan of scans) yield* scan;
+}
+
 function open(
   client: KeyReader,
-  options: StoredScanOptions & { readonly filter: ScanFilter },
+  options: FilteredScan,
 ): Promise<AsyncIterable<ScannedRecord>> {
+  if (options.tenants) return Promise.resolve(scanTenants(client, options));
   const { records, reverse, limit: expected, filter } = options;
   const target = "index" in records
     ? {

@@ -1,6 +1,6 @@
 /** Filters and totals on the command line. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertMatch } from "@std/assert";
 import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { CommandLine } from "./command_line.ts";
 
@@ -115,3 +115,63 @@ async function tables(dkv: CommandLine) {
   await dkv.prints("put order/note hello");
   await dkv.exits("list order/ --csv", 4, /order\/note isn't a JSON object/);
 }
+
+clusterTest(
+  "cli: lists, counts and adds up in all tenants",
+  ONE_NODE,
+  async (cluster) => {
+    const dkv = new CommandLine(cluster);
+    const keys = ["acme/invoice/1", "acme/invoice/2", "zoë/invoice/1"];
+    for (const key of [...keys, "auth/invoice/1", "hooli/payment/1"]) {
+      const invoice = {
+        euros: 0.1,
+        at: { $date: "2026-06-02T00:00:00Z" },
+        ...key.startsWith("zoë") && { late: true },
+      };
+      await dkv.prints(`put ${key} ${JSON.stringify(invoice)}`);
+    }
+    await dkv.prints("index create at --prefix invoice/ --all-tenants");
+    const query = "index query at --prefix invoice/ --all-tenants";
+    for (const list of ["list invoice/ --all-tenants", query]) {
+      await dkv.prints(`${list} --keys-only`, `${keys.join("\n")}\n`);
+      await dkv.prints(`${list} --keys-only --limit 1`, `${keys[0]}\n`);
+      await dkv.prints(
+        `${list} --keys-only --filter late=true`,
+        `${keys[2]}\n`,
+      );
+      await dkv.exits(`${list} --reverse`, 2, /--all-tenants/);
+    }
+    await dkv.prints(`${query} --count`, "3\n");
+    await dkv.prints(
+      "count --from invoice/2 --to invoice/3 --all-tenants",
+      "1\n",
+    );
+    for (const count of ["count invoice/ --all-tenants", query]) {
+      const [{ sum, mean }] = await dkv.json(`${count} --of euros`);
+      assertEquals([sum, mean], [0.3, 0.1]);
+    }
+    for (const line of [
+      "count */invoice/",
+      "list */invoice/",
+      "count */invoice/ --all-tenants",
+    ]) {
+      await dkv.exits(line, 2, / invoice\/ --all-tenants/);
+    }
+    await dkv.prints("put */invoice/1 {}");
+    await dkv.prints("count */invoice/", "1\n");
+    await dkv.exits(
+      "index del at --prefix invoice/ --all --all-tenants",
+      2,
+      /--all-tenants/,
+    );
+    await dkv.exits(
+      "count acme/ --filter number=2026-000005",
+      2,
+      /'number="2026-000005"'/,
+    );
+    assertMatch(
+      (await dkv.run(`${query} --from 2026-06-01 --of euros`)).err,
+      /for a date, write 2026-06-01T00:00Z/,
+    );
+  },
+);

@@ -67,7 +67,7 @@ async function createQueryAndDrop({ kv, dkv }: Setting): Promise<void> {
   const inOslo = "index query place --prefix p/ --equals Oslo";
   assertMatch(
     (await dkv.run(`${inOslo} --from 2000-01-01 --count`)).err,
-    /as the text "Oslo" and the text "2000-01-01"\n$/,
+    /as the text "Oslo" and the text "2000-01-01" \(for a date, write 2000-01-01T00:00Z\)\n$/,
   );
   await dkv.exits(`${inOslo} --from 2000-01-01 --to ${bob}`, 4, /same type/);
   await dkv.exits(`${inOslo} --to 2026-11-31T00:00Z`, 4, /doesn't exist/);
