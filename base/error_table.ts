@@ -232,7 +232,7 @@ export const ERROR_TABLE = {
     advice:
       "wait until `dkv index list` shows the index as ready, and read a current revision",
   },
-  /** A default or an upgrade gives a record other values than the index has for it. */
+  /** A default, an upgrade or a newer release gives a record other values than the index has. */
   INDEX_STALE: {
     class: "precondition",
     grpc: 9,
