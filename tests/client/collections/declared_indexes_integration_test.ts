@@ -417,6 +417,7 @@ clientSteps("indexes of collections", {
     );
     await usersOf(kv, "repair/").migrate<{ at: number }>(({ at }) => ({
       email: at,
+      at: undefined,
     }));
     await rejectsWith("UNIQUE_VIOLATION", kv.put("repair/2", '{"email":1}'));
   },

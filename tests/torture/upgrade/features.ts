@@ -30,6 +30,21 @@ interface Rule {
 }
 
 const RULES: Record<string, Rule> = {
+  "a unique put beside a newer release's record": {
+    async write(kv) {
+      await kv.put("renamed/ann", '{"email":"ann","$v":1}');
+      const members = kv.collection(
+        "renamed/",
+        z.object({ mail: z.string() }),
+        {
+          indexes: { mail: { unique: true } },
+        },
+      );
+      await members.put("eve", { mail: "ann" });
+    },
+    outcomes: { old: "stored", new: "INDEX_STALE" },
+  },
+
   "an indexed record with more than 100,000 parts": {
     async write(kv) {
       await kv.indexes.create({ prefix: "parts/", name: "n", fields: ["n"] });
