@@ -8,7 +8,7 @@
  */
 
 import { type StandardSchema, unchecked } from "./schema.ts";
-import { partOf, rootOf, type Source } from "./schema_parts.ts";
+import { type LibraryPart, partOf, rootOf } from "./schema_parts.ts";
 
 /** What a schema does at one path. Each value is also the reason for the slow way. @internal */
 export interface PathDescription {
@@ -44,7 +44,7 @@ const GAPS = [
 /** Ends the walk through a schema whose function makes new parts for ever. */
 const NESTING_MAX = 100;
 
-const roots = new WeakMap<StandardSchema, Source | null>();
+const roots = new WeakMap<StandardSchema, LibraryPart | null>();
 
 /**
  * Describes a path of a collection's records. Never throws.
@@ -81,8 +81,8 @@ function describe(facts: readonly Fact[]): PathDescription {
 
 /** Follows a path through all branches. `above` has the parts that the same value has passed. */
 function factsOf(
-  source: Source,
-  { path, above }: { path: readonly string[]; above: readonly Source[] },
+  source: LibraryPart,
+  { path, above }: { path: readonly string[]; above: readonly LibraryPart[] },
 ): Fact[] {
   if (above.includes(source)) return [];
   if (above.length > NESTING_MAX) throw new RangeError("The schema has no end");

@@ -14,13 +14,13 @@ import type { StandardSchema } from "./standard_schema.ts";
 /** What one part of a schema does with a value. @internal */
 export interface Part {
   /** The parts that get the same value, or its elements. */
-  readonly inner?: readonly Source[] | undefined;
+  readonly inner?: readonly LibraryPart[] | undefined;
   /** True if the output has the fields of all inner parts, and not only of one. */
   readonly isIntersection?: boolean;
   /** The declared fields, if the part takes objects. */
-  readonly fields?: Readonly<Record<string, Source>> | undefined;
+  readonly fields?: Readonly<Record<string, LibraryPart>> | undefined;
   /** The part for all other fields; undefined if the output lacks them. */
-  readonly rest?: Source | undefined;
+  readonly rest?: LibraryPart | undefined;
   /** The program's code that gets the value. A refinement is taken to leave it as it is. */
   readonly effect?: "transform" | "refinement" | undefined;
   /** Set if the part may give a missing field a value: null, or another default. */
@@ -30,7 +30,7 @@ export interface Part {
 }
 
 /** A part as its library has it. @internal */
-export type Source = ZodPart | ValibotPart;
+export type LibraryPart = ZodPart | ValibotPart;
 
 /** See https://zod.dev/packages/core. */
 interface ZodPart {
@@ -82,16 +82,16 @@ const VALIBOT_OBJECT = /^((loose_|strict_)?object|object_with_rest)$/;
 /** Without `lazy`, whose function may choose a schema by the value. */
 const VALIBOT_CONTAINER =
   /^(array|(loose_|strict_)?tuple|tuple_with_rest|union|variant|intersect|nullable|undefinedable|non_(nullable|nullish|optional))$/;
-/** The checks and actions that run none of the program's code, and neither fill nor hide a field. */
+/** Checks and actions that run none of the program's code, and neither fill nor hide a field. */
 const HARMLESS =
   /^((min_|max_)?(length|entries)|length_equals|non_empty|describe|meta|brand|flavor|readonly|normalize|trim(_start|_end)?|to_[a-z]+_case)$/;
 const ANYTHING: ValibotPart = { kind: "schema", type: "any" };
 const OPEN: Part = { fields: {}, rest: ANYTHING };
 
-const parts = new WeakMap<Source, Part>();
+const parts = new WeakMap<LibraryPart, Part>();
 
 /** @internal */
-export function partOf(source: Source): Part {
+export function partOf(source: LibraryPart): Part {
   if (!parts.has(source)) {
     parts.set(source, "_zod" in source ? ofZod(source) : ofValibot(source));
   }
@@ -105,11 +105,13 @@ export function partOf(source: Source): Part {
  * @throws whatever that converter throws.
  * @internal
  */
-export function rootOf(schema: StandardSchema): Source | null {
+export function rootOf(schema: StandardSchema): LibraryPart | null {
   const { vendor, jsonSchema } = Object(schema["~standard"]);
   if (vendor !== "zod" && vendor !== "valibot") return null;
-  if ("_zod" in schema || "~run" in schema) return schema as unknown as Source;
-  const pipe: Source[] = [];
+  if ("_zod" in schema || "~run" in schema) {
+    return schema as unknown as LibraryPart;
+  }
+  const pipe: LibraryPart[] = [];
   const append = (
     { jsonSchema, valibotSchema, valibotAction }: Record<string, ValibotPart>,
   ) => ({ pipe: [...jsonSchema!.pipe ?? [], valibotSchema ?? valibotAction] });

@@ -1,4 +1,4 @@
-/** The rules for values, indexes and filters hold with Zod, Valibot, ArkType, Effect, yup and Joi. */
+/** Values, indexes and filters work with Zod, Valibot, ArkType, Effect, yup and Joi. */
 
 import { assertEquals } from "@std/assert";
 import { ONE_NODE, TestCluster } from "../../harness/cluster.ts";
