@@ -53,7 +53,7 @@ import {
   toDefinition,
 } from "./index_form.ts";
 import { currentPlace, href, hrefWith, selectionHref } from "./location.ts";
-import { isOfDenoKv } from "./prefixes.ts";
+import { isOfDenoKv, isPartial } from "./prefixes.ts";
 import type { Answers } from "./questions.ts";
 import { QueryCard } from "./query.ts";
 import type { Sorting } from "./records.ts";
@@ -267,11 +267,17 @@ function fieldsOf(answer: Answers): string[] {
   return words ? [wordsField(typedFields(words)), ...sorted] : sorted;
 }
 
-/** Throws if creating an index would change nothing. A failed index would be built again. */
+/** Throws for a prefix with neighbours, and for an index that exists and hasn't failed. */
 async function checkNew(
   index: Index,
   { database, signal }: { database: string; signal: AbortSignal },
 ): Promise<void> {
+  if (isPartial(index.prefix)) {
+    const text = keyText(shownPath(index.prefix));
+    throw new Error(
+      `End the prefix with / or :, because ${text} also selects keys such as ${text}0. If you mean those too, use the command line with --partial.`,
+    );
+  }
   const place = { database, prefix: index.prefix, allowStale: false };
   const same = (await listIndexes(place, signal))
     .find((other) => idOf(other.index) === idOf(index));

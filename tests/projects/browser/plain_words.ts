@@ -308,6 +308,10 @@ export const PLAIN_WORDS: Scenarios = {
       await refusalOf(tab, "New index", { Name: "kind" }),
       /exists already/,
     );
+    assertMatch(
+      await refusalOf(tab, "New index", { Prefix: "pets", Name: "kind" }),
+      /^End the prefix/,
+    );
     await kv.indexes.drop(index);
     await kv.databases.delete("halves");
     await letters.clear();

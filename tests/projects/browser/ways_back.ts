@@ -39,7 +39,11 @@ async function queryOld(
   prefix: string,
 ) {
   await putRecords(kv, { prefix, count: 3000 });
-  const index = await kv.indexes.create({ prefix, name: "state" });
+  const index = await kv.indexes.create({
+    prefix,
+    name: "state",
+    partial: true,
+  });
   await tab.go(`keys?folder=${prefix}`);
   await tab.follow("Filter by state");
   await tab.fill("state equals", "old");
