@@ -94,10 +94,12 @@ export class DkvError extends Error {
   readonly advice: string;
   /** For UNIQUE_VIOLATION and INDEX_VALUE_INVALID: the name of the index. */
   declare readonly index?: string;
-  /** With `index`: the key of the record that the index has refused, as text. */
+  /** With `index` or `stored`: the key of the record that was refused, as text. */
   declare readonly key?: string;
   /** For UNIQUE_VIOLATION: the key of the record that has the value, if the caller may read it. */
   declare readonly otherKey?: string;
+  /** For `putMany`: the number of records before the record at which it has stopped. */
+  declare readonly stored?: number;
   /** For the delete of a range that has stopped midway: how many keys are known to be deleted. */
   declare readonly deleted?: number;
   /**

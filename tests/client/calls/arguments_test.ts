@@ -18,6 +18,7 @@ const ARGUMENTS: Readonly<Record<string, readonly unknown[]>> = {
   clear: [],
   put: ["k", "v"],
   putIfAbsent: ["k", "v"],
+  putMany: [[["k", "v"]]],
   get: ["k"],
   delete: ["k"],
   deleteMany: [["k"]],

@@ -48,13 +48,14 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Admin: "clear compact compactAll",
     Atomic: "commit",
     AtomicOperation: "commit",
-    Collection: "put putIfAbsent delete deleteMany deleteRange expire ready",
+    Collection:
+      "put putIfAbsent putMany delete deleteMany deleteRange expire ready",
     DkvRateLimitStore: "decrement resetKey resetAll",
     DkvSessionStore: "set touch destroy clear",
     Driver: "setItem removeItem clear",
     Indexes: "create drop",
     KeyValue:
-      "put putIfAbsent delete deleteMany deleteRange increment min max append rename expire lease",
+      "put putIfAbsent putMany delete deleteMany deleteRange increment min max append rename expire lease",
     KeyvDkv: "set delete deleteMany clear",
     Kv: "set delete enqueue listenQueue",
     Leadership: "proclaim",

@@ -86,6 +86,8 @@ const KEYS = scenarios(async ({ kv }) => {
 }, {
   "KeyValue.put": (kv) => kv.put("a", "6"),
   "KeyValue.putIfAbsent": (kv) => kv.putIfAbsent("c", ""),
+  // A repeated key begins a second batch.
+  "KeyValue.putMany": (kv) => kv.putMany([["a", "6"], ["c", ""], ["a", "7"]]),
   "KeyValue.delete": (kv) => kv.delete("a"),
   "KeyValue.deleteMany": (kv) => kv.deleteMany(["a", "b"]),
   "LowLevel.transact": (kv) =>
@@ -116,6 +118,8 @@ const COLLECTIONS = scenarios(async ({ kv }) => {
 }, {
   "Collection.put": (collection) => collection.put("a", 3),
   "Collection.putIfAbsent": (collection) => collection.putIfAbsent("c", 3),
+  "Collection.putMany": (collection) =>
+    collection.putMany([["a", 3], ["c", 4]]),
   "Collection.update": (collection) =>
     collection.update("a", (old) => old! + 1),
   "Collection.delete": (collection) => collection.delete("a"),
