@@ -240,7 +240,10 @@ const BARE_FIELDS: Readonly<Record<string, number>> = {
 };
 
 /** Where `any` stands for what a library's types cannot say. */
-const ANY_ALLOWED: readonly string[] = ["tests/events/calls.ts"];
+const ANY_ALLOWED: readonly string[] = [
+  "tests/events/calls.ts",
+  "tests/projects/schemas/random_schemas.ts",
+];
 
 /** Limits that the store and the watchers get with the whole table, not by name. */
 const LIMITS_HANDED_ON: readonly string[] = [

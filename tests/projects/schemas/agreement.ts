@@ -20,8 +20,7 @@ const kv = await connect(addresses, { timeoutMs: 30_000 });
 const indexes = Object.fromEntries(PATHS.map((path) => [path, {}]));
 
 // The types of a collection can't follow a random schema.
-// deno-lint-ignore no-explicit-any
-const open = (schema: StandardSchema): any =>
+const open = (schema: StandardSchema): Value =>
   kv.collection("random/", schema as StandardSchema<Value>, { indexes });
 
 function valueAt(record: Value, path: string) {
