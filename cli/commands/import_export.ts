@@ -47,7 +47,10 @@ export const exporting = command({
     "All keys are read at the same revision. Binary keys and values are base64 in keyBase64 and valueBase64. Keys with a TTL or a lease get expiresAt, and each erased tenant gets a line closedTenant. Indexes, queues with their messages, leases, locks, elections, users, roles and other databases are not exported. The command prints how many it leaves out; dkv backup saves them. The first line is the revision of the cluster, and the last line is a checksum. With --file, the file appears only when the export is complete, and an export without records replaces no file.",
   ],
   permissions: ["write"],
-  examples: ["dkv export > all.jsonl", "dkv export gre --file greetings.jsonl"],
+  examples: [
+    "dkv export > all.jsonl",
+    "dkv export gre --partial --file greetings.jsonl",
+  ],
   synonyms: ["dump"],
   flags: {
     file: text("FILE", "file to write; - is standard output"),
@@ -158,7 +161,7 @@ export const importing = command({
   examples: [
     "dkv import all.jsonl",
     "dkv export | dkv import -",
-    "dkv export gre | dkv import - --old-prefix= --prefix copy/",
+    "dkv export gre --partial | dkv import - --old-prefix= --prefix copy/",
     `echo '{"id":7,"name":"Ann"}' | dkv import - --prefix guest/ --key id`,
     "printf 'id,age\\n8,31\\n' | dkv import - --csv --prefix guest/ --key id --number age",
   ],

@@ -66,6 +66,7 @@ export const READING_FLAGS = {
   "last-line": number("CSV: the table ends in line N, above notes", { min: 1 }),
   unquoted: toggle("CSV: double quotes are ordinary characters"),
   "relax-quotes": toggle("CSV: a cell without quotes may contain one"),
+  partial: toggle("allow an --old-prefix that doesn't end in / or :"),
   "old-prefix": valued("P", "move an export's keys from P to --prefix", String),
 };
 

@@ -23,6 +23,7 @@ import { connect } from "../connection.ts";
 import { CommandError, EXIT, exitCodeOf, UsageError } from "../exit.ts";
 import { quoteForShell } from "../launch/exec.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
+import { checkPrefix } from "../selection.ts";
 import { note, ProgressBar, StopSignals } from "../terminal.ts";
 import { PATIENT, summary } from "../transfer.ts";
 import { noteMomentBefore } from "../way_back.ts";
@@ -154,6 +155,7 @@ function formatOf(cli: ImportInvocation): Format {
     );
   }
   if (from !== undefined) {
+    checkPrefix(from, cli.flags);
     cli.refuse(ofRecords, "can't be combined with --old-prefix");
     return exportLines({ isUnverified, move: { from, to: prefix } });
   }

@@ -281,7 +281,9 @@ async function emptyShards(dkv: CommandLine, cluster: TestCluster) {
     "ann/1",
     "bob/1",
   ]);
-  await tenants.prints(`revert ann/1 --revision ${revision} --until 0s`);
+  await tenants.prints(
+    `revert --until 0s ann/1 --revision ${revision} --until 0s`,
+  );
   await tenants.prints("get ann/1", "plums");
   await dkv.prints("database del tenants --yes");
 }

@@ -209,7 +209,9 @@ async function revertErase(dkv: CommandLine, kv: Client): Promise<void> {
   await notes.ready();
   const { revision } = await notes.of("t9").put("1", { tags: ["a", "b"] });
   await kv.tenants.erase("t9");
-  await dkv.prints(`revert --reopen --prefix t9/ --revision ${revision}`);
+  await dkv.prints(
+    `revert --until 0s --reopen --prefix t9/ --revision ${revision}`,
+  );
   assertEquals(await notes.of("t9").by("tags").count({ equals: "b" }), 1);
   assertEquals((await kv.tenants.queue("mail").of("t9").status()).ready, 0);
 }

@@ -220,7 +220,7 @@ clientSteps("tenant collections", {
         json(ANN),
       )
         .commit();
-      await prints(`revert --prefix c/ --revision ${revision}`, /2/);
+      await prints(`revert --until 0s --prefix c/ --revision ${revision}`, /2/);
       await prints(
         "index query email --prefix c/member/ --equals ann --keys-only",
         /^c\/member\/1\n$/,
