@@ -32,6 +32,21 @@ export function withCaller(error: unknown): unknown {
 }
 
 /**
+ * Like {@linkcode withCaller}, for a call of many steps. Its error may come from a timer, or from
+ * so deep within the client that the ten frames of a stack end before the program. The error keeps
+ * its class and its own frames, which may show a line of a transaction's function.
+ */
+export function addCaller(error: unknown): unknown {
+  if (!(error instanceof DkvError)) return error;
+  const stack = error.stack ?? "";
+  // Several calls can share an error, whose stack must not grow with each of them.
+  const frames = (new Error().stack ?? "").split("\n")
+    .filter((frame) => /\basync\b/.test(frame) && !stack.includes(frame));
+  error.stack = [stack, ...frames].join("\n");
+  return error;
+}
+
+/**
  * Returns a promise that rejects with a copy of the error. Resolve a caller's promise with it,
  * instead of rejecting the caller's promise: the stack of the copy then shows the waiting caller.
  */
