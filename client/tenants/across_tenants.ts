@@ -11,6 +11,7 @@ import { DkvError, hasCode } from "../../base/errors.ts";
 import type { CallOptions } from "../calls/arguments.ts";
 import { forwardAbort } from "../calls/signals.ts";
 import { withinQuota } from "../indexes/quota_wait.ts";
+import { addCaller } from "../transport/caller.ts";
 import { Deadline } from "../transport/deadline.ts";
 
 /** How many tenants are read at once. Each of their lists holds one page. */
@@ -22,6 +23,8 @@ export interface TenantWalk extends CallOptions {
   readonly tenants: (limits: CallOptions) => AsyncIterable<string>;
   /** Starts the timeout of the walk. Default: only each request has a timeout. */
   readonly deadline?: (limits: CallOptions) => Deadline;
+  /** Called when the walk has ended, however it has. */
+  readonly onEnd?: () => void;
 }
 
 /** A read in one tenant. It is repeated if the quota refuses it. */
@@ -75,7 +78,7 @@ export async function* listTenants<Item>(
 
 /** Yields the results that aren't undefined. When it ends, it aborts the remaining reads. */
 async function* results<Result>(
-  { tenants, timeoutMs, signal: given, deadline: start }: TenantWalk,
+  { tenants, timeoutMs, signal: given, deadline: start, onEnd }: TenantWalk,
   { read, isList }: { read: TenantRead<Promise<Result>>; isList: boolean },
 ): AsyncGenerator<Result, void, undefined> {
   const ending = new AbortController(), { signal } = ending;
@@ -102,7 +105,7 @@ async function* results<Result>(
       if (isList) deadline = restart();
     }
   } catch (cause) {
-    if (!start || !hasCode(cause, "DEADLINE_EXCEEDED")) throw cause;
+    if (!start || !hasCode(cause, "DEADLINE_EXCEEDED")) throw addCaller(cause);
     throw new DkvError(
       "DEADLINE_EXCEEDED",
       `The read of all tenants ran out of its ${
@@ -113,5 +116,6 @@ async function* results<Result>(
   } finally {
     unforward();
     ending.abort();
+    onEnd?.();
   }
 }

@@ -34,8 +34,10 @@ import type {
   ReadRecord,
   RevisionOption,
 } from "../collections/results.ts";
+import { COST_OF, ScanCost } from "../indexes/scan_cost.ts";
 import { ScanFilter } from "../indexes/scan_filter.ts";
 import { JOIN_INTO, shapeOf, type Totals } from "../indexes/totals_result.ts";
+import type { Requests } from "../keys/requests.ts";
 import { totalsOf } from "../operations/totals_options.ts";
 import { copyOfWhere } from "../operations/where.ts";
 import { checkCollectionRead } from "../transactions/running_functions.ts";
@@ -108,17 +110,21 @@ const LIST = { ...WHERE, limit: "number", returnRevision: "boolean" } as const;
 /** {@linkcode AllTenants} at run time, when its arguments can be anything. @internal */
 export class AllTenantReads {
   readonly #names: TenantNames;
+  readonly #declared: Requests;
   readonly #index: Declaration | undefined;
   readonly #readerOf: (tenant: string) => TenantReader;
 
   constructor(
     names: TenantNames,
-    { index, readerOf }: {
+    { declared, index, readerOf }: {
+      /** Its prefix begins with the placeholder for tenants. */
+      declared: Requests;
       index: Declaration | undefined;
       readerOf: (tenant: string) => TenantReader;
     },
   ) {
     this.#names = names;
+    this.#declared = declared;
     this.#index = index;
     this.#readerOf = readerOf;
   }
@@ -198,12 +204,14 @@ export class AllTenantReads {
         : given.groupBy,
     };
     const present = Object.entries(copies).filter(([name]) => name in given);
+    const cost = new ScanCost();
     return {
-      options: { ...given, ...Object.fromEntries(present) },
+      options: { ...given, ...Object.fromEntries(present), [COST_OF]: cost },
       walk: {
         ...limitsOf(given),
         tenants: (limits) => listNames(names, limits),
         deadline: (limits) => root.deadline(limits),
+        onEnd: () => cost.report(this.#declared, this.#index?.name),
       },
     };
   }

@@ -34,6 +34,7 @@ import type {
 } from "../collections/index_types.ts";
 import type { CollectionTx } from "../collections/records.ts";
 import type { ListOptions } from "../keys/list.ts";
+import type { Requests } from "../keys/requests.ts";
 import type { Tx } from "../transactions/transaction.ts";
 import {
   AllTenantReads,
@@ -56,6 +57,7 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
   readonly #names: TenantNames;
   readonly #prefix: string;
   readonly #format: ValueFormat<Output>;
+  readonly #declared: Requests;
   readonly #declarations: readonly Declaration[];
   readonly #indexes: TenantIndexes;
 
@@ -71,9 +73,9 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
     this.#names = names;
     this.#prefix = prefix;
     this.#format = format;
-    const declaration = names.root.within(keyOf(EVERY_TENANT)).within(prefix);
+    this.#declared = names.root.within(keyOf(EVERY_TENANT)).within(prefix);
     this.#declarations = declarationsOf(indexes);
-    this.#indexes = known.get(declaration, this.#declarations);
+    this.#indexes = known.get(this.#declared, this.#declarations);
   }
 
   /**
@@ -148,7 +150,11 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
       const own = this.of(tenant);
       return (index ? own.by(name as never) : own) as TenantReader;
     };
-    return new AllTenantReads(this.#names, { index, readerOf });
+    return new AllTenantReads(this.#names, {
+      declared: this.#declared,
+      index,
+      readerOf,
+    });
   }
 
   /**

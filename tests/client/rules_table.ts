@@ -453,7 +453,7 @@ export const EXEMPT: Readonly<
     LiveView: "next return",
     Mirror: "get list close",
     QueueMessage: "text json",
-    TenantCollections: "of all",
+    TenantCollections: "of in all",
     TenantQueues: "of",
     Tenants: "of",
     Tx: "guard",
