@@ -8,6 +8,7 @@
 import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { HISTORY_ADVICE } from "../base/space_advice.ts";
+import { hasVersion17 } from "../base/version.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import type {
   CatalogueChange,
@@ -50,7 +51,8 @@ interface ChangingAdmin {
 
 /** What the changes need from the replica of `default`. */
 interface ChangedReplica {
-  readonly store: Pick<Store, "restore">;
+  readonly store: Pick<Store, "restore" | "clusterVersion">;
+  readonly clock: { readonly wallMs: number };
   readonly configuration: Configuration;
 }
 
@@ -145,7 +147,17 @@ export class DatabaseChanges {
     replicas ||= REPLICAS;
     const hosts = this.#place(shards || 1, replicas);
     const layout = { isSharded: shards > 0, shards: hosts };
-    return { type: "createDatabase", name, replicas, quota, ...layout };
+    const { store, clock } = this.#group;
+    const time = hasVersion17(store) &&
+      { createdAtMs: Math.floor(clock.wallMs) };
+    return {
+      type: "createDatabase",
+      name,
+      replicas,
+      quota,
+      ...layout,
+      ...time,
+    };
   }
 
   /** @throws {DkvError} NO_LEADER if the shard to split has no majority */
@@ -229,6 +241,8 @@ export class DatabaseChanges {
       return some.map((database) => {
         return {
           ...database,
+          // A restored database has never been empty.
+          createdAtMs: undefined,
           replicas,
           shards: hosts.splice(0, database.shards.length),
         };

@@ -274,8 +274,10 @@ export class Catalogue {
   /** Makes a change, or returns an error. The epoch increases if the change has an effect. */
   apply(change: CatalogueChange): Result {
     switch (change.type) {
-      case "createDatabase":
-        return this.#create(change);
+      case "createDatabase": {
+        const { createdAtMs } = change;
+        return this.#create(change, createdAtMs ? { createdAtMs } : {});
+      }
       case "deleteDatabase":
         return this.#delete(change.name);
       case "setQuota":
@@ -320,7 +322,10 @@ export class Catalogue {
 
   #create(
     { name, isSharded, replicas, shards, quota, cuts = [] }: NewDatabase,
-    restore: Pick<Database, "shardsMax" | "restoreId" | "isRestoring"> = {},
+    origin: Pick<
+      Database,
+      "shardsMax" | "restoreId" | "isRestoring" | "createdAtMs"
+    >,
   ): Result {
     const hosts = shards.map(({ hosts }) => hosts);
     const { databasesMax, shardsMax } = this.#store.limits;
@@ -361,7 +366,7 @@ export class Catalogue {
       this.#addGroup({ id, database: name, founders, ...shardFields });
       return id;
     });
-    const database = { name, groups, isSharded, replicas, quota, ...restore };
+    const database = { name, groups, isSharded, replicas, quota, ...origin };
     this.#putDatabase(cuts.length > 0 ? { ...database, cuts } : database);
     return this.#changed();
   }

@@ -393,6 +393,25 @@ clientSteps("history", {
     }
   },
 
+  async "the history of all shards begins with their database"(root, cluster) {
+    const before = await passedMoment(root);
+    await root.databases.create("young", { shards: 8 });
+    const since = new Date((await root.status()).timeMs);
+    await using kv = await connect(cluster.addresses, { database: "young" });
+    await kv.put("a/1", "");
+    const history = new History(kv), until = await passedMoment(kv);
+    await rejectsWith(
+      "REVISION_COMPACTED",
+      history.revert({ prefix: "", since: before, until }),
+    );
+    assertEquals(await history.revert({ prefix: "", since, until }), {
+      ...NOTHING,
+      reverted: 1,
+      deleted: 1,
+      leftOut: [],
+    });
+  },
+
   async "unclear keys and moments are refused"(_, cluster) {
     await using kv = await create(cluster, "unclear", { shards: 1 });
     const history = new History(kv);

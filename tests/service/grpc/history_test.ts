@@ -1,10 +1,16 @@
 import { assertEquals, assertLess } from "@std/assert";
+import { DkvError } from "../../../base/errors.ts";
+import { allSteps } from "../../../base/resources/scheduler.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import type {
   Range,
   RevertResponse,
 } from "../../../proto/generated/kvstore.ts";
-import { HISTORY, timesIn } from "../../../service/grpc/history.ts";
+import {
+  HISTORY,
+  locateSteps,
+  timesIn,
+} from "../../../service/grpc/history.ts";
 import type { HandlerOptions } from "../../../service/server/callers.ts";
 import type { Context } from "../../../service/server/contexts.ts";
 import { EMPTY_STATE } from "../../../store.ts";
@@ -34,6 +40,57 @@ Deno.test("history: the times of many versions take few searches, and a gap has 
   assertLess(searches, 20);
   assertEquals([timeOf(1000), timeOf(1002), timeOf(9999)], [500, 501, 0]);
   rows.close();
+});
+
+/**
+ * Locates times in a shard of a database that was created at the time 1000. Each entry has an
+ * index, a revision and a time. The last entry is the state, and the present is the time 900,000.
+ */
+function locateIn(
+  entries: number[][],
+  { times, compactRevision = 0 }: { times: number[]; compactRevision?: number },
+) {
+  const rows = new SqliteRows({ path: ":memory:" });
+  using _ = { [Symbol.dispose]: () => rows.close() };
+  let state = EMPTY_STATE;
+  for (const [appliedIndex = 0, revision = 0, wallTimeMs = 0] of entries) {
+    if (appliedIndex !== state.appliedIndex + 1) rows.endBlocks();
+    state = { ...state, appliedIndex, revision, wallTimeMs, compactRevision };
+    rows.endEntry(state);
+  }
+  const timeline = {
+    state,
+    logTimeMs: 0,
+    wallMs: 900_000,
+    isClockHeld: false,
+    search: rows.searchTimeline.bind(rows),
+  };
+  return times.map((timeMs) => {
+    try {
+      const query = { timeMs, database: "a", createdAtMs: 1000 };
+      return allSteps(locateSteps(timeline, query)).revision;
+    } catch (error) {
+      if (error instanceof DkvError) return error.code;
+      throw error;
+    }
+  });
+}
+
+Deno.test("history: a shard is empty from the creation of its database until its first time", () => {
+  const GONE = "REVISION_COMPACTED", times = [999, 1000, 4999, 5000];
+  const elected = [1, 1, 0], written = [[2, 2, 5000], [3, 3, 6000]];
+  assertEquals(locateIn([elected], { times }), [GONE, 1, 1, 1]);
+  assertEquals(locateIn([elected], { times: [9e9] }), ["REVISION_FUTURE"]);
+  assertEquals(locateIn([elected, ...written], { times }), [GONE, 1, 1, 2]);
+  assertEquals(locateIn([[7, 1, 5000]], { times }), [GONE, 1, 1, 1]);
+  // The missing entries may have had writes.
+  assertEquals(locateIn([[7, 4, 5000]], { times }), [GONE, GONE, GONE, 4]);
+  assertEquals(locateIn([elected, ...written], { times, compactRevision: 2 }), [
+    GONE,
+    GONE,
+    GONE,
+    2,
+  ]);
 });
 
 /**
