@@ -4,10 +4,12 @@
  * @module
  */
 
+import { onFile } from "../../base/files/file_errors.ts";
 import { readPieces, replaceFile, writeAll } from "../../base/files/files.ts";
 import { KIB } from "../../base/limits.ts";
 import { CommandError, UsageError } from "../exit.ts";
 import { isPipe, openFile, streamOf } from "../input.ts";
+import { systemTempDirectory } from "../installation.ts";
 import { inFile, readText } from "../text_input.ts";
 import type { Format, ImportedRecord } from "./format.ts";
 
@@ -166,12 +168,15 @@ export class ImportSource {
    * it disappears with the process, however that ends.
    */
   async *#readAndCopy(): AsyncGenerator<Uint8Array> {
-    const path = Deno.makeTempFileSync({ prefix: "dkv-import-" });
+    const path = onFile(
+      systemTempDirectory(),
+      () => Deno.makeTempFileSync({ prefix: "dkv-import-" }),
+    );
     using sink = Deno.openSync(path, { write: true });
     this.#copy = Deno.openSync(path);
     Deno.removeSync(path);
     for await (const piece of streamOf(this.path)) {
-      await writeAll(sink, piece);
+      await onFile(path, () => writeAll(sink, piece));
       yield piece;
     }
   }
