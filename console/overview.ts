@@ -268,7 +268,7 @@ export function nodeTable(
       ],
       [state, detail && note(detail)],
       typeof lag === "number" ? formatCount(lag) : "–",
-      status ? sizeText(status.diskBytes) : "–",
+      status ? sizeText(status.dataBytes ?? status.diskBytes) : "–",
       status?.availableBytes === undefined
         ? "–"
         : sizeText(status.availableBytes),

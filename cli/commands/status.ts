@@ -92,7 +92,7 @@ export const status = command({
   details: [
     "The first line says how many nodes the cluster can lose, and with zones, whether it can lose a zone. If it doesn't accept writes, or its data differs, the exit code is 5.",
     "LAG is the number of log entries that a node is behind. --json prints more, such as a hash of each node's data.",
-    "SIZE is what all databases take on a node, and FREE is the space left on its disk.",
+    "SIZE is the sum of the sizes that dkv database shows, for the replicas on a node. Their files also have the index of the keys, and unused space: --json has their size as diskBytes. FREE is the space left on the disk.",
     "History is how far back a database can be read and reverted, and how much of its size is old versions. Further lines name the space of finished jobs and, for administrators, the oldest hold on the history.",
     "TZDATA is the release of the time zone rules with which the node computes schedules.",
     "KEYS and MESSAGES count the database default. A second table has all databases, if there are others. A line names each database with an index that has failed or is being built.",
@@ -290,9 +290,10 @@ export function statusTable(rows: readonly NodeRow[]): string[] {
     if (isLimited(status)) return [nodeId, address, ...zoneCell(nodeId), role];
     const numbers = [newest - appliedIndex, revision, keys].map(String);
     if (hasMessages) numbers.push(String(status.messages));
-    const sizes = [status.diskBytes, status.availableBytes].map((bytes) =>
-      bytes === undefined ? "?" : format(bytes, { binary: true })
-    );
+    const sizes = [status.dataBytes ?? status.diskBytes, status.availableBytes]
+      .map((bytes) =>
+        bytes === undefined ? "?" : format(bytes, { binary: true })
+      );
     return [
       nodeId,
       address,

@@ -28,6 +28,8 @@ export interface StatusFacts {
   readonly readiness: Readiness;
   /** The size of the files of all running replicas. */
   readonly diskBytes: number;
+  /** The size of their data, as the list of the databases counts it. */
+  readonly dataBytes: number;
   /** Why the disk or the memory has no room for writes; null if both have room. */
   readonly writeRefusal: string | null;
   readonly space:
@@ -83,6 +85,7 @@ export function statusOf(node: StatusFacts, config: Config) {
     leader: main.leader === null ? "" : nodeOfMember(main.leader),
     ...replicaStatus(main),
     diskBytes: node.diskBytes,
+    dataBytes: node.dataBytes,
     version: RELEASE,
     clusterVersion: main.clusterVersion,
     clusterVersionMax: CLUSTER_VERSION_MAX,

@@ -1,4 +1,4 @@
-import { assertEquals, assertStringIncludes } from "@std/assert";
+import { assertEquals, assertLess, assertStringIncludes } from "@std/assert";
 import { withoutUnusedDefaults } from "../../cli/monitor.ts";
 import { UNREACHABLE } from "../../client/admin/cluster_summary.ts";
 import { SUMMARY_WARNING } from "../../client/admin/warnings.ts";
@@ -72,5 +72,28 @@ clusterTest(
     } finally {
       Client.prototype.status = status;
     }
+  },
+);
+
+clusterTest(
+  "status: the size of a node is the sum of the sizes of its databases",
+  ONE_NODE,
+  async (cluster) => {
+    const dkv = new CommandLine(cluster);
+    await dkv.prints("database create a");
+    await using kv = await cluster.connectTo("node1", { database: "a" });
+    await kv.put("large/1", "x".repeat(500_000));
+    await dkv.prints("reclaim --prefix large/ --yes --database a");
+    const { diskBytes, dataBytes } = await eventually(
+      "the sizes agree",
+      async () => {
+        const status = await kv.status();
+        const sizes = (await kv.databases.list()).databases
+          .map(({ shards, quotaBytes }) => quotaBytes ?? shards[0]!.bytes);
+        return status.dataBytes === sizes[0]! + sizes[1]! && status;
+      },
+    );
+    assertLess(dataBytes!, diskBytes);
+    await dkv.prints("status", /^node1 .* [1-4]\d\d kiB /m);
   },
 );
