@@ -33,7 +33,7 @@ export interface KeyValueRecord {
 /** Continues a CRC-32 with the UTF-8 of a text, as `node:zlib` does, which browsers lack. */
 type Crc32 = (text: string, crc: number) => number;
 
-/** Formats the lines of one export, without their newlines. Without records or names, it is empty. */
+/** Formats the lines of one export, without their newlines. An empty export has no line. */
 export class ExportWriter {
   readonly #revision: number;
   readonly #crc32: Crc32;

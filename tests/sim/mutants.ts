@@ -427,6 +427,22 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
+    name: "cancelled-job-commits",
+    test: "tests/store/queues/queue_random_test.ts",
+    what: "a job commits its writes after its cancel",
+    file: "store/operations/queue.ts",
+    find: " || !execution.hasOnlyFinishes",
+    replace: "",
+  },
+  {
+    name: "cancel-makes-one-pass",
+    test: "tests/store/queues/change_messages_test.ts",
+    what: "a cancel of all jobs misses a job that fails between two pages",
+    file: "store/queues/change_messages.ts",
+    find: "hasFound && start.length > FIRST_PAGE.length",
+    replace: "false",
+  },
+  {
     name: "second-erase-keeps-mark",
     test: "tests/store/deletes/closed_tenants_test.ts",
     what: "the mark of a tenant stays older than the deletes of a second erase",

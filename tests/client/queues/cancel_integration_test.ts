@@ -7,7 +7,7 @@ import {
   type Queue,
 } from "../../../client/client.ts";
 import { eventually } from "../../harness/cluster.ts";
-import { clientSteps, inEachKind, rejectsWith } from "../helpers.ts";
+import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
 
 /** A handler that keeps the job `first` until `release`, despite its signal, and then fails. */
 function holding() {
@@ -98,6 +98,30 @@ clientSteps("cancel", {
     release();
     await untilEmpty(queue);
     assertEquals(texts, ["first", "moved"]);
+  },
+
+  async "a split keeps a cancel, and a cancel follows a split"(admin, cluster) {
+    await using kv = await create(cluster, "halves", { shards: 1 });
+    const all = kv.tenants.queue("jobs"),
+      released = Promise.withResolvers<void>();
+    const queues = [..."abcdefgh"].map((tenant) => all.of(tenant));
+    const contexts: MessageContext[] = [];
+    await using _ = await all.listen(async (_job, context) => {
+      contexts.push(context);
+      await released.promise;
+      throw new Error("No answer");
+    }, { concurrency: queues.length });
+    for (const queue of queues) {
+      await queue.enqueue("", { id: "1", backoffMs: [0] });
+    }
+    await eventually("the starts", () => contexts.length === queues.length);
+    for (const queue of queues.slice(0, 4)) await queue.cancel("1");
+    await admin.databases.split("halves", { shards: 2 });
+    for (const queue of queues.slice(4)) await queue.cancel("1");
+    await Promise.all(contexts.map(aborted));
+    released.resolve();
+    await Promise.all(queues.map(untilEmpty));
+    assertEquals(contexts.length, queues.length);
   },
 
   async "a prefetched job doesn't start"(kv) {

@@ -15,6 +15,7 @@ import { clientSteps, keysOf } from "../helpers.ts";
 const WRITES: readonly ((kv: Keyspace, key: string) => Promise<unknown>)[] = [
   (kv, key) => kv.put(key, "1"),
   (kv, key) => kv.put(new TextEncoder().encode(key), "1", { keepTtl: true }),
+  (kv, key) => kv.putMany([[key, "1"]]),
   (kv, key) => kv.putIfAbsent(key, "1"),
   (kv, key) => kv.update(key, () => "1"),
   (kv, key) => kv.increment(key),

@@ -291,15 +291,17 @@ clientSteps("running functions", {
       ]);
     }),
 
-  async "a job's transaction cancels another job, but no running one"(kv) {
+  async "a job's transaction cancels another job, and frees the id of its own"(
+    kv,
+  ) {
     const jobs = kv.queue("steps");
     await jobs.enqueue("", { id: "timeout", ...LATER });
     await jobs.enqueue("", { id: "answer", backoffMs: [] });
     await using _ = await jobs.listen(async (_, job) => {
-      await job.transaction((tx) => tx.cancel(jobs, "answer"));
-      await job.transaction((
-        tx,
-      ) => (tx.cancel(jobs, "timeout"), tx.complete("done")));
+      await job.transaction((tx) => {
+        for (const id of ["timeout", "answer"]) tx.cancel(jobs, id);
+        tx.complete("done");
+      });
     });
     assertEquals((await jobs.result("answer")).state, "completed");
     assertEquals(await waitingIn(jobs), []);
