@@ -5,8 +5,8 @@
  * @module
  */
 
-/** The end of a message of Deno that names no path. */
-const NAMELESS_REGEXP = /\(os error \d+\)(: tmp(dir|file))?$/;
+/** A message of Deno that names no path. */
+const NAMELESS_REGEXP = /^[^:]*\(os error \d+\)(: tmp(dir|file))?$/;
 
 /**
  * Runs work on one file or directory, which may return a promise. An error of the operating system
@@ -15,7 +15,7 @@ const NAMELESS_REGEXP = /\(os error \d+\)(: tmp(dir|file))?$/;
 export function onFile<T>(path: string, work: () => T): T {
   const fail = (error: unknown): never => {
     if (error instanceof Error && NAMELESS_REGEXP.test(error.message)) {
-      error.message += `: ${path}`;
+      error.message = `Cannot use ${path}: ${error.message}`;
     }
     throw error;
   };

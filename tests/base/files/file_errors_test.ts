@@ -23,7 +23,7 @@ Deno.test("file errors: the innermost work names its path, once", async () => {
       ),
     PermissionDenied,
   );
-  assertEquals(message, "Permission denied (os error 13): inner");
+  assertEquals(message, "Cannot use inner: Permission denied (os error 13)");
 });
 
 Deno.test("file errors: a file in a directory that may not be entered", () => {
