@@ -23,11 +23,10 @@ const indexes = Object.fromEntries(PATHS.map((path) => [path, {}]));
 const open = (schema: StandardSchema): Value =>
   kv.collection("random/", schema as StandardSchema<Value>, { indexes });
 
-function valueAt(record: Value, path: string) {
-  return path.split(".").reduce((part, name) => part?.[name], record) as
-    | number
-    | null
-    | undefined;
+function valueAt(record: Value, path: string): number | null | undefined {
+  return path.startsWith("inner.")
+    ? record["inner"]?.[path.at(-1)!]
+    : record[path];
 }
 
 function drawRecord(random: Random, kind: string): Value {

@@ -113,7 +113,7 @@ export const LIBRARIES: Record<string, Library> = {
     union: (objects) => Schema.Union(objects),
     transform: (object, decode) =>
       object.pipe(Schema.decode(
-        SchemaTransformation.transform({ decode, encode: same }),
+        SchemaTransformation.transform<any, any>({ decode, encode: same }),
       )),
     refine: (object, holds) => object.check(Schema.makeFilter(holds)),
     forms: [
@@ -178,7 +178,10 @@ export function drawSchema(
     return items[at]!;
   };
   const field = (name: string) =>
-    pick("form", library.fields[pick(name, ["optional", ...FIELD_FORMS])]);
+    pick(
+      "form",
+      library.fields[pick<FieldForm>(name, ["optional", ...FIELD_FORMS])],
+    );
   const object = (more: Value, ...kinds: string[]) => {
     const fields = {
       kind: library.kind(...kinds),
