@@ -9,7 +9,6 @@
 
 import { WORK } from "../../base/resources/work.ts";
 import type { PropertyPath, RecordFields } from "./record_fields.ts";
-import { PIECE_LENGTH } from "./word_letters.ts";
 import { type Part, PartReader, SUFFIXES, textOfContent } from "./words.ts";
 
 export interface DividedText {
@@ -20,6 +19,8 @@ export interface DividedText {
 /** The bits of a mark. The last code unit of a part has all but `first`. */
 export const MARK = { first: 1, last: 2, joined: 4, suffix: 8 | 16 } as const;
 const SUFFIX_SHIFT = 3;
+/** Each piece but the last has at least this length, which no phrase of a search can reach. */
+export const DIVIDED_PIECE_LENGTH = 65_536;
 
 /**
  * Follows each text. No search has this letter, so no match reaches from one text into the next.
@@ -43,16 +44,16 @@ export function dividedTextOf(parts: readonly Part[]): DividedText {
   return { letters, marks };
 }
 
-/** Puts the last `length` code units of a text before the next piece. */
-export function withOverlap(
-  piece: DividedText,
-  { before, length }: { before: DividedText; length: number },
+/** Where two pieces meet: up to `length` code units of each. */
+export function seamOf(
+  [before, after]: readonly [DividedText, DividedText],
+  length: number,
 ): DividedText {
-  const start = Math.max(0, before.letters.length - length);
-  const letters = before.letters.slice(start) + piece.letters;
+  const letters = before.letters.slice(-length) +
+    after.letters.slice(0, length);
   const marks = new Uint8Array(letters.length);
-  marks.set(before.marks.subarray(start));
-  marks.set(piece.marks, letters.length - piece.letters.length);
+  marks.set(before.marks.subarray(-length));
+  marks.set(after.marks.subarray(0, length), length);
   return { letters, marks };
 }
 
@@ -74,7 +75,7 @@ export function* piecesOf(
           length += part.letters.length;
         }
         if (record.meter(next.length * WORK.comparedWord)) yield;
-        if (length < PIECE_LENGTH) continue;
+        if (length < DIVIDED_PIECE_LENGTH) continue;
         yield dividedTextOf(parts);
         parts = [];
         length = 0;

@@ -10,11 +10,11 @@ import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { allSteps } from "../../../base/resources/scheduler.ts";
 import { type Meter, UNMETERED } from "../../../base/resources/work.ts";
+import { DIVIDED_PIECE_LENGTH } from "../../../proto/formats/divided_text.ts";
 import { rulesOf } from "../../../proto/formats/index_entry.ts";
 import { wordsField } from "../../../proto/formats/index_field.ts";
 import { RecordFields } from "../../../proto/formats/record_fields.ts";
 import { Search } from "../../../proto/formats/search.ts";
-import { PIECE_LENGTH } from "../../../proto/formats/word_letters.ts";
 import "../../harness/seed.ts";
 import { matches, SEARCH, TEXT, textOf } from "./search_model.ts";
 
@@ -96,20 +96,13 @@ Deno.test("search: finds what people type", () => {
   }
 });
 
-Deno.test("search: agrees with the model, also across two pieces of a text", async () => {
+Deno.test("search: agrees with the model", async () => {
   let found = 0;
   const property = fc.property(
     fc.array(TEXT, { minLength: 1, maxLength: 3 }),
     SEARCH,
-    fc.nat(200),
-    (texts, search, shift) => {
-      const filler = shift < 20
-        ? `${"q".repeat(PIECE_LENGTH / 2 - 1)}, `.repeat(2).slice(shift)
-        : "";
-      const isFound = finds(
-        textOf(search),
-        texts.map((text) => filler + textOf(text)),
-      );
+    (texts, search) => {
+      const isFound = finds(textOf(search), texts.map(textOf));
       assertEquals(isFound, matches(texts, search));
       found += Number(isFound);
     },
@@ -133,5 +126,20 @@ Deno.test("search: the limit counts what stands between spaces, and the work sta
   new Search("a-b ".repeat(LIMITS.searchWordsMax));
   for (const text of ["1 ".repeat(LIMITS.searchWordsMax + 1), `${longest}ab`]) {
     assertThrows(() => new Search(text), DkvError, "The search has");
+  }
+});
+
+Deno.test("search: finds a phrase across two pieces of a text", () => {
+  const parts = `${"z".repeat(100)} `.repeat(DIVIDED_PIECE_LENGTH / 50);
+  assert(!finds("zz ", parts));
+  // Each character is a part, so a piece ends soon after each of these lengths.
+  for (let shift = -8; shift <= 8; shift++) {
+    const text = `${"一".repeat(DIVIDED_PIECE_LENGTH + shift)}打Wi-Fi印${
+      "二".repeat(20)
+    }`;
+    assertEquals(
+      [finds("一打wifi印二", text), finds("打wi印", text)],
+      [true, false],
+    );
   }
 });
