@@ -5,12 +5,7 @@
 import { assert, assertEquals, assertGreater } from "@std/assert";
 import * as fc from "fast-check";
 import "../../harness/seed.ts";
-import {
-  type Client,
-  connect,
-  type Keyspace,
-  unchecked,
-} from "../../../client/client.ts";
+import { type Client, connect, unchecked } from "../../../client/client.ts";
 import { CommandLine } from "../../cli/command_line.ts";
 import {
   matches,
@@ -107,13 +102,13 @@ function changeModel(model: Model, { tenant, key, known }: Change): void {
 }
 
 /** Writes as a program that knows no index. */
-async function change(kv: Keyspace, model: Model, changes: readonly Change[]) {
+async function change(kv: Client, model: Model, changes: readonly Change[]) {
   await Promise.all(changes.map((change) => {
     changeModel(model, change);
-    const key = `${change.tenant}/ticket/${change.key}`;
+    const tenant = kv.tenants.of(change.tenant), key = `ticket/${change.key}`;
     return change.known
-      ? kv.put(key, JSON.stringify(change.known.ticket))
-      : kv.delete(key);
+      ? tenant.put(key, JSON.stringify(change.known.ticket))
+      : tenant.delete(key);
   }));
 }
 
