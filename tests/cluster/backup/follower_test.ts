@@ -106,7 +106,8 @@ directoryTest(
     const full = sizes()[0]!;
     const empty = encodeMark({ round: 0, salt: new Uint8Array(8) }).length;
     assertEquals(duringOutage, [[full, empty], [full, empty]]);
-    assertEquals(sizes(), [full, full, empty]);
+    // Rounds differ in size, because their checksums are decimal numbers.
+    assertEquals(sizes().map((bytes) => bytes > empty), [true, true, false]);
     assertEquals((await Archive.read(directory)).header!.round, 2);
   },
 );
