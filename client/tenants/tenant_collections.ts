@@ -205,7 +205,8 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
    * tenant.
    *
    * After each new upgrade, a user with all keys should make this call. Until then, a write with a
-   * unique index takes three requests for a user of one tenant.
+   * unique index takes three requests for a user of one tenant, and that user's transactions
+   * can't commit if they query an index or write to a unique one.
    *
    * @returns the sorted names of the tenants for which an index has failed; empty if there is none.
    *   Each index names at most 1000 tenants of each shard.
