@@ -76,4 +76,8 @@ terminalTest("cli: the commands in docs/import.md move the data", async () => {
     visits: 2,
     born: { $date: "1995-12-25T00:00:00.000Z" },
   });
+  assertEquals(
+    Deno.readTextFileSync(cluster.path("table.csv")),
+    "__key__,zip,born\n8,0150,1995-12-25T00:00:00Z\n",
+  );
 });

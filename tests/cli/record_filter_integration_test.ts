@@ -114,6 +114,7 @@ async function tables(dkv: CommandLine) {
   assertEquals(out, "shop\nb\n");
   await dkv.prints("put order/note hello");
   await dkv.exits("list order/ --csv", 4, /order\/note isn't a JSON object/);
+  await dkv.exits("count order/ --of amuont", 4, /has "amuont"/);
 }
 
 clusterTest(
