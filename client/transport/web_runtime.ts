@@ -39,36 +39,47 @@ export function mayReadVariable(): boolean {
 
 export function variable(): undefined {}
 
-type AsyncHooks = Partial<typeof import("node:async_hooks")>;
+/** What Next.js's edge runtime has as globals, and Cloudflare Workers as `node:async_hooks`. */
+interface AsyncHooks {
+  readonly AsyncLocalStorage?: {
+    new <Value>(): AsyncContext<Value>;
+    snapshot(): <Result>(body: () => Result) => Result;
+  };
+  readonly process?: {
+    getBuiltinModule?(name: string): AsyncHooks | undefined;
+  };
+}
 
-/**
- * What the runtime has of `node:async_hooks`, which this build can't import. Next.js's edge runtime
- * has a global `AsyncLocalStorage`, Cloudflare Workers have the module, and browsers have neither.
- */
-function asyncHooks(): AsyncHooks {
-  const globals: AsyncHooks & {
-    process?: { getBuiltinModule?(name: string): AsyncHooks | undefined };
-  } = globalThis as object;
-  if (globals.AsyncLocalStorage !== undefined) return globals;
-  return globals.process?.getBuiltinModule?.("node:async_hooks") ?? {};
+/** Undefined in a browser. This build can't import the class, since bundlers would look for it. */
+function asyncLocalStorage(): AsyncHooks["AsyncLocalStorage"] {
+  const globals: AsyncHooks = globalThis as object;
+  return globals.AsyncLocalStorage ??
+    globals.process?.getBuiltinModule?.("node:async_hooks")?.AsyncLocalStorage;
 }
 
 export function createAsyncContext<Value>(): AsyncContext<Value> | undefined {
-  const { AsyncLocalStorage } = asyncHooks();
-  return AsyncLocalStorage && new AsyncLocalStorage<Value>();
+  const Storage = asyncLocalStorage();
+  return Storage && new Storage<Value>();
 }
 
+/**
+ * workerd 2027-01-01 refuses to enter the context of another request. The requests of a Worker may
+ * share a client with its password function, which then runs in the context of its caller.
+ */
 export function inPresentContext<Args extends unknown[], Result>(
   callback: (...args: Args) => Result,
 ): (...args: Args) => Result {
-  const { AsyncLocalStorage, AsyncResource } = asyncHooks();
-  if (AsyncResource === undefined) {
-    return AsyncLocalStorage?.bind(callback) ?? callback;
-  }
-  // In Cloudflare Workers, the result of `bind` throws in another request, and requests may share
-  // a client with its password function.
-  const present = new AsyncResource("dkv", { requireManualDestroy: true });
-  return (...args) => present.runInAsyncScope(callback, null, ...args);
+  const enter = asyncLocalStorage()?.snapshot();
+  if (enter === undefined) return callback;
+  return (...args) => {
+    let hasEntered = false;
+    try {
+      return enter(() => (hasEntered = true, callback(...args)));
+    } catch (error) {
+      if (hasEntered) throw error;
+      return callback(...args);
+    }
+  };
 }
 
 /** A page or an edge function uses only the addresses that it names: others may be blocked. */

@@ -193,7 +193,7 @@ clientSteps("careless selections", {
 
   "the refusal follows the check of permissions": inEachLayout(
     async (kv, layout) => {
-      await kv.put("ann/1", "old");
+      await Promise.all(["ann/1", "eve/1"].map((key) => kv.put(key, "old")));
       const since = await passedMoment(kv);
       await kv.put("ann/1", "new");
       const keys = { prefix: "bob/" }, readable = { prefix: "ann/" };
