@@ -10,7 +10,7 @@
  * @module
  */
 
-import { type ComponentChildren, createContext, h, type VNode } from "preact";
+import { type ComponentChildren, h, type VNode } from "preact";
 import {
   useContext,
   useEffect,
@@ -22,8 +22,8 @@ import { DkvError } from "../base/errors.ts";
 import { ROOT_ROLE } from "../proto/formats/roles.ts";
 import { useLeaveWarning } from "./navigation.ts";
 import { type Answers, type FormQuestion, questionField } from "./questions.ts";
-import { isAllowed, type Need, type Roles } from "./rights.ts";
-import { focus, note, reload, tags, useAttempt } from "./view.ts";
+import { isAllowed, type Need } from "./rights.ts";
+import { focus, note, reload, tags, useAttempt, UserRoles } from "./view.ts";
 
 const { button, code, dialog, div, form, h2, p, span } = tags;
 
@@ -102,12 +102,6 @@ const COMMAND_BYTES_MAX = 128_000;
 /** How long cancelled work may take to finish its step. Without a network, it never would. */
 const STEP_MS_MAX = 10_000;
 const NOTICE_MS = 10_000;
-
-/**
- * The roles of the user; none while they are loaded. Null if they are unknown, as without
- * authentication: the pages then offer every button.
- */
-export const UserRoles = createContext<Roles | null>(null);
 
 /** Shows its children only to a user who may make a change. */
 export function IfAllowed(

@@ -18,13 +18,7 @@ import {
 } from "../client/admin/cluster_summary.ts";
 import { replicasText } from "../client/admin/replica_advice.ts";
 import { BACKUP_ROLE } from "../proto/formats/roles.ts";
-import {
-  type Action,
-  actionButton,
-  commandLine,
-  Notice,
-  UserRoles,
-} from "./action.ts";
+import { type Action, actionButton, commandLine, Notice } from "./action.ts";
 import { node } from "./api.ts";
 import { commandText, quoted } from "./display.ts";
 import { bytesOf, durationText, sizeText } from "./units.ts";
@@ -44,6 +38,7 @@ import {
   type PageProps,
   tags,
   useLoad,
+  UserRoles,
   when,
 } from "./view.ts";
 

@@ -12,13 +12,13 @@ import {
   render,
   type VNode,
 } from "preact";
+import { useRef } from "preact/hooks";
 import { hasCode } from "../base/errors.ts";
 import type {
   DatabaseInfo,
   DatabaseList,
 } from "../client/databases/databases.ts";
 import type { NodeStatus } from "../proto/formats/node_status.ts";
-import { Dialog, UserRoles } from "./action.ts";
 import { node } from "./api.ts";
 import { type ConsolePlace, href } from "./location.ts";
 import { mayLeave, usePlace } from "./navigation.ts";
@@ -36,6 +36,7 @@ import {
   tags,
   useAttempt,
   useLoad,
+  UserRoles,
   when,
 } from "./view.ts";
 
@@ -94,8 +95,9 @@ const ROLES_POLL = { everyMs: 10_000 };
 
 function App(): VNode {
   const place = usePlace();
-  // The overview has no buttons, and shouldn't download the code for users.
+  // The overview has no buttons, and shouldn't download the code for users and for dialogs.
   const roles = useRoles({ isNeeded: place.page !== "" });
+  const Dialog = useDialog({ isNeeded: place.page !== "" });
   const status = useLoad(ownStatus, [], STATUS_POLL);
   const list = useLoad((signal) => node.databases.list({ signal }), [], {
     everyMs: 5000,
@@ -111,7 +113,8 @@ function App(): VNode {
     : h(Content, { key: place.page, ...place, status, list });
   const bar = topBar(needsLogin ? null : place.page, nodeId);
   const page = h(UserRoles.Provider, { value: roles }, content);
-  const dialog = h(Dialog, { view: JSON.stringify([place, needsLogin]) });
+  const dialog = Dialog &&
+    h(Dialog, { view: JSON.stringify([place, needsLogin]) });
   return div(null, bar, main(null, page), dialog);
 }
 
@@ -150,6 +153,15 @@ function useRoles({ isNeeded }: { isNeeded: boolean }): Roles | null {
   };
   const { data, error } = useLoad(load, [isNeeded], ROLES_POLL);
   return user === "" ? null : data ?? (error ? null : []);
+}
+
+/** Once it is loaded, the dialog stays: its work may go on while the user leaves its page. */
+function useDialog({ isNeeded }: { isNeeded: boolean }) {
+  const wasNeeded = useRef(false);
+  wasNeeded.current ||= isNeeded;
+  const load = async () =>
+    wasNeeded.current ? await import("./action.ts") : null;
+  return useLoad(load, [wasNeeded.current]).data?.Dialog;
 }
 
 interface ContentProps extends ConsolePlace {

@@ -11,6 +11,7 @@
 import {
   type ComponentChild,
   type ComponentChildren,
+  createContext,
   h,
   type JSX,
   type VNode,
@@ -19,6 +20,7 @@ import { useEffect, useState } from "preact/hooks";
 import { attemptText, DkvError, hasClass, hasCode } from "../base/errors.ts";
 import type { DatabaseInfo } from "../client/databases/databases.ts";
 import { currentPlace, href, type Parameters } from "./location.ts";
+import type { Roles } from "./rights.ts";
 
 type Tag<Name extends keyof JSX.IntrinsicElements> = (
   attributes: JSX.IntrinsicElements[Name] | null,
@@ -52,6 +54,12 @@ export interface PageProps {
   /** True while the node can only show its own copy of the data, which may be outdated. */
   readonly isStale: boolean;
 }
+
+/**
+ * The roles of the user; none while they are loaded. Null if they are unknown, as without
+ * authentication: the pages then offer every button.
+ */
+export const UserRoles = createContext<Roles | null>(null);
 
 /**
  * The state of something that is loaded. `data` and `error` are both undefined while the first
