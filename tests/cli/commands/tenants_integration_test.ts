@@ -20,6 +20,7 @@ import { createDatabase } from "../../harness/kinds.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { rejectsWith } from "../../client/helpers.ts";
 import { CommandLine } from "../command_line.ts";
+import { tenantsBeside } from "../../client/tenants/other_client.ts";
 
 /** More tenants than the metrics have room for queues. */
 const TENANTS = Array.from({ length: 250 }, (_, at) => `t${at}`);
@@ -67,7 +68,7 @@ async function partialPause(
 
 async function eraseDuringSplit(kv: Client): Promise<void> {
   using _ = smallerLimits({ queryDeleteBatchKeys: 1 });
-  const members = kv.tenants.collection("member/", undefined, {
+  const members = tenantsBeside(kv).collection("member/", undefined, {
     indexes: { n: { unique: true } },
   });
   const tenants = TENANTS.slice(0, 12);
@@ -203,7 +204,7 @@ async function configureWhileFull(
 }
 
 async function revertErase(dkv: CommandLine, kv: Client): Promise<void> {
-  const notes = kv.tenants.collection("note/", undefined, {
+  const notes = tenantsBeside(kv).collection("note/", undefined, {
     indexes: { tags: {} },
   });
   await notes.ready();

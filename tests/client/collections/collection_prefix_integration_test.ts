@@ -46,7 +46,9 @@ clientSteps("the prefix of a collection", {
       unique: true,
     };
     await tenants.indexes.create({ ...index, fields: ["email"] });
-    await kv.put("acme/user1", JSON.stringify(ann), { ttlMs: 600_000 });
+    await tenants.of("acme").put("user1", JSON.stringify(ann), {
+      ttlMs: 600_000,
+    });
     assertThrows(
       () => tenants.collection("user"),
       TypeError,

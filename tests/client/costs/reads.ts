@@ -166,6 +166,7 @@ const KEYS = [
     "Collection.watch": (_, { users }) =>
       first(users.watch({ prefix: "m", partial: true, withCurrent: true })),
     "Collection.update": (_, { users }) => users.update("m2", (user) => user!),
+    "Collection.patch": (_, { users }) => users.patch("m2", {}),
     "Collection.migrate": (kv) =>
       kv.prefix("user/m", { partial: true }).collection("").migrate(),
     "Collection.migrate with a limit": (_, { users }) =>
@@ -230,6 +231,7 @@ const RECORDS = [
   ...inTransactions((tx, { users }) => users.in(tx), RECORD_CALLS),
   ...inTransactions((tx, { users }) => users.in(tx), {
     "CollectionTx.update": (users) => users.update("m2", (user) => user!),
+    "CollectionTx.patch": (users) => users.patch("m2", {}),
     "CollectionTx.putIfAbsent": async (users) =>
       !await users.putIfAbsent("m1", userNamed("m1")),
   }),
