@@ -105,7 +105,7 @@ clientSteps("way back", {
       assertEquals(await kv.count(), 1, keys);
     }
     await dkv.prints(
-      "revert --from m --to m --revision 1",
+      "revert --from m --to m --revision 1 --until 0s",
       "0 keys reverted\n",
     );
   },
