@@ -130,7 +130,8 @@ export class Cache implements Disposable {
       requests,
       {
         keysOnly: true,
-        // A new watch has opened (`load`), or the watch has failed (`lose`): changes may be missing.
+        // A new watch has opened (`load`), or the watch has failed (`lose`): changes may be
+        // missing.
         load: () => this.#clear(),
         lose: () => this.#clear(),
         apply: (_, changes) => {

@@ -386,8 +386,8 @@ export class Bootstrap {
     this.#options.ask(
       { nodeId, address },
       {
-        // The hello has no node id. Otherwise, the other node would check this question in turn, and
-        // the checks would never end.
+        // The hello has no node id. Otherwise, the other node would check this question in turn,
+        // and the checks would never end.
         hello: { ...this.#hello(), nodeId: "" },
         timeoutMs,
         respond: (response) => {

@@ -107,8 +107,8 @@ export class RemovalCheck {
     ask(
       { nodeId, address },
       {
-        // The hello introduces this node. With a node id in it, the voter would take this node for a
-        // node that is starting.
+        // The hello introduces this node. With a node id in it, the voter would take this node for
+        // a node that is starting.
         hello: { ...hello(), nodeId: "" },
         timeoutMs: ANSWER_MS,
         respond: (response) => {

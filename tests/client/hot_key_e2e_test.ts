@@ -381,7 +381,8 @@ clientSteps(
       const endMs = performance.now() + options.timeoutMs;
       const seen = new Set<string>();
       /**
-       * The first attempt for a key has a conflict. The second attempt ends just before the timeout.
+       * The first attempt for a key has a conflict. The second attempt ends just before the
+       * timeout.
        */
       const change = async (key: string) => {
         if (seen.has(key)) {

@@ -59,7 +59,8 @@ clientSteps(
       const early = async () => clients.use(await connectTo(cluster, "missed"));
       const lazy = async (shards: number) =>
         clients.use(await connectTo(cluster, "missed", { shards }));
-      // The last client has the right number of shards, but doesn't know that they come from splits.
+      // The last client has the right number of shards, but doesn't know that they come from
+      // splits.
       const kinds = [early, () => lazy(1), () => lazy(4)];
       const runs = await Promise.all(
         kinds.flatMap((open) =>
