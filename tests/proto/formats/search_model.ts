@@ -39,18 +39,21 @@ const SPELLINGS: Readonly<Record<string, readonly string[]>> = {
   [`${LONG}er`]: [],
 };
 const ALONE = ["打", "ふ", "프", "🚀", "👍"];
-/** What each gap joins. */
-const GAPS: Readonly<Record<string, "all" | "numbers" | "nothing">> = {
-  "-": "all",
-  "’": "all",
-  "#": "all",
-  " ": "numbers",
-  ") ": "numbers",
-  ", ": "nothing",
-  "\n": "nothing",
-  "++ ": "nothing",
-  "://": "nothing",
-};
+/** What each gap joins. With "words", it joins only some groups of digits. */
+const GAPS: Readonly<Record<string, "all" | "words" | "numbers" | "nothing">> =
+  {
+    "-": "all",
+    "’": "all",
+    ".": "words",
+    "\u200c": "all",
+    "#": "words",
+    " ": "numbers",
+    ") ": "numbers",
+    ", ": "nothing",
+    "\n": "nothing",
+    "++ ": "nothing",
+    "://": "nothing",
+  };
 
 /** A part as the model knows it and as it is typed, and what follows it. */
 export interface Token {
@@ -94,26 +97,47 @@ export function textOf(tokens: readonly Token[]): string {
   return tokens.map(({ typed, gap }) => typed + gap).join("");
 }
 
-function isJoined(token: Token, next: Token | undefined): boolean {
+function isInNumber(
+  token: Token | undefined,
+  next: Token | undefined,
+): boolean {
+  return /\d$/.test(token?.part ?? "") && /^\d/.test(next?.part ?? "");
+}
+
+/** A token that knows whether it is joined to the next one. */
+type Linked = Token & { readonly isJoined: boolean };
+
+function linked(tokens: readonly Token[]): Linked[] {
+  return tokens.map((token, at) => ({ ...token, isJoined: joins(tokens, at) }));
+}
+
+function joins(tokens: readonly Token[], at: number): boolean {
+  const token = tokens[at]!, next = tokens[at + 1], kind = GAPS[token.gap];
   if (!next || ALONE.includes(token.part) || ALONE.includes(next.part)) {
     return false;
   }
-  return GAPS[token.gap] === "all" ||
-    (GAPS[token.gap] === "numbers" && /\d$/.test(token.part) &&
-      /^\d/.test(next.part));
+  if (!isInNumber(token, next)) return kind === "all" || kind === "words";
+  if (kind !== "words") return kind !== "nothing";
+  return next.part.length > 2 ||
+    [at - 1, at + 1].some((other) =>
+      isInNumber(tokens[other], tokens[other + 1]) &&
+      tokens[other]!.gap === token.gap
+    );
 }
+
+const isJoined = ({ isJoined }: Linked) => isJoined;
 
 function suffixOf({ part, gap }: Token): string {
   return ALONE.includes(part) ? "" : /^[+#]*/.exec(gap)![0];
 }
 
 function runsOf(
-  tokens: readonly Token[],
-  continues: (token: Token, next: Token) => boolean,
-): Token[][] {
-  const runs: Token[][] = [];
+  tokens: readonly Linked[],
+  continues: (token: Linked) => boolean,
+): Linked[][] {
+  const runs: Linked[][] = [];
   for (const [at, token] of tokens.entries()) {
-    if (at > 0 && continues(tokens[at - 1]!, token)) runs.at(-1)!.push(token);
+    if (at > 0 && continues(tokens[at - 1]!)) runs.at(-1)!.push(token);
     else runs.push([token]);
   }
   return runs;
@@ -121,7 +145,7 @@ function runsOf(
 
 /** True if the first tokens of a text have the names, one after the other. */
 function beginsWith(
-  text: readonly Token[],
+  text: readonly Linked[],
   [name, ...rest]: readonly Token[][],
 ): boolean {
   if (name === undefined) return true;
@@ -147,8 +171,8 @@ export function matches(
   search: readonly Token[],
 ): boolean {
   const isClose = ({ gap }: Token) => !/\s/.test(gap);
-  const has = (phrase: readonly Token[]) =>
-    texts.some((text) =>
+  const has = (phrase: readonly Linked[]) =>
+    texts.map(linked).some((text) =>
       text.some(({ part }, at) =>
         part[0] === phrase[0]!.part[0] &&
         beginsWith(
@@ -158,8 +182,8 @@ export function matches(
       )
     );
   const groups = runsOf(
-    search,
-    (token, next) => isClose(token) || isJoined(token, next),
+    linked(search),
+    (token) => isClose(token) || isJoined(token),
   );
   return groups.length > 0 &&
     groups.every((group) => has(group) || runsOf(group, isClose).every(has));

@@ -1,6 +1,6 @@
 /** Words are part of the format of indexes, so they must never change by accident. */
 
-import { assertEquals, assertLess } from "@std/assert";
+import { assert, assertEquals, assertLess } from "@std/assert";
 import { createHash } from "node:crypto";
 import * as fc from "fast-check";
 import { PIECE_LENGTH } from "../../../proto/formats/word_letters.ts";
@@ -56,7 +56,7 @@ Deno.test("words: are frozen for all characters, and don't depend on composition
   }
   assertEquals(
     hash.digest("hex"),
-    "43798e7032a3d43f59d60b7fc8cb558caf103ae788fe5d7b305f776bc15b89e1",
+    "b4410f13d88bd4499265bcd7ab8f3e0b697ef0784808e75ddf38a07378a97648",
   );
 });
 
@@ -74,9 +74,19 @@ Deno.test("words: each old word begins with a part, which is all that old search
   }
 });
 
+Deno.test("words: an old word with non-joiners is still a word", () => {
+  for (const text of ["a\u200cb\u200c\u200cc", "1\u200c2"]) {
+    assert(wordsOf(text).includes(wordsOf16(text).join()), text);
+  }
+});
+
 Deno.test("words: a long text has the same parts in pieces", async () => {
   const units = [
     ..."aB é\u0301-+#()1๑打か\u3099프\u11ab𐐀𠀀ﬁ🇩🚀",
+    ..."ー.\u200c",
+    "12",
+    ".34",
+    ".567",
     "x".repeat(40),
     " ".repeat(5),
   ];
@@ -92,7 +102,7 @@ Deno.test("words: a long text has the same parts in pieces", async () => {
       assertEquals(parts.map(withoutGap), partsOf(text).map(withoutGap));
     },
   );
-  await fc.assert(property, { numRuns: 500 });
+  await fc.assert(property, { numRuns: 1000 });
 });
 
 Deno.test("words: ordinary English has at most a tenth more than by the old rules", () => {
