@@ -1,40 +1,19 @@
 /**
- * Lets the live views of a client share their reads. A _live view_ (`live_view.ts`) calls a
- * program's function again when a change has outdated one of its reads. Each such call is a _run_.
+ * Lets the live views of a client share their reads.
  *
- * A _snapshot_ here is a revision that views are reading, with the answers that they have got at
- * that revision. To _pin_ here only means to let the store choose the revision of a snapshot, which
- * it returns as `storeRevision`. `view_reader.ts` takes each run through these steps:
- *
- * 1. At its first read, the run calls `enter`, and gets the state that all views with the same
- *    shard key share.
- * 2. If the view's last run has succeeded with the same shard key, and the view has missed no
- *    change since then, the run calls `join`. The run gets the newest snapshot, if that snapshot
- *    has the changes that the run must see. Otherwise, `join` waits while another run pins, and
- *    looks again.
- * 3. A run that hasn't got a snapshot pins one itself. It announces its request with `expect`,
- *    unless an earlier write holds the request up, and passes the response to `open`.
- * 4. The run's reads go through the snapshot's `answer`, so equal reads are sent once. Errors are
- *    never shared, because each run has its own timeout and signal.
- * 5. At its end, the run calls `leave`.
+ * A _snapshot_ is one state of the store, with the answers that runs have got there. To _pin_ is to
+ * let the store choose that state: its current revision. A run either pins a snapshot, or joins one
+ * that another run has pinned. If a write outdates many views, their equal reads are sent once.
  *
  * @module
  */
 
 import { performance } from "../../base/time/timer.ts";
 import type { SnapshotResult } from "../operations/transact.ts";
+import type { Measured } from "./read.ts";
 
 /** Beyond this size, an answer serves only the runs that are already waiting for it. */
 const SNAPSHOT_BYTES_MAX = 8 * 1024 * 1024;
-
-/** An answer of the store, and what decides whether it is shared and kept. @internal */
-export interface Measured<Answer> {
-  readonly answer: Answer;
-  /** About the memory of the answer. */
-  readonly bytes: number;
-  /** True if the answer shows a TTL, which can be renewed without a revision or a change. */
-  readonly hasTtl: boolean;
-}
 
 /** The times are by `performance.now()`. @internal */
 export interface Shared<Answer> extends Measured<Answer> {
@@ -42,7 +21,7 @@ export interface Shared<Answer> extends Measured<Answer> {
   readonly answeredMs: number;
 }
 
-/** One state of the store, and the answers that runs have got there. @internal */
+/** @internal */
 export class SharedSnapshot {
   /** The response that has chosen the revision, without its `results`. */
   readonly pinned: SnapshotResult;
@@ -59,7 +38,10 @@ export class SharedSnapshot {
     return this.#answers.has(id);
   }
 
-  /** Calls `send` unless an equal read has been sent, or if that read fails. */
+  /**
+   * Calls `send`, unless an equal read has been sent and succeeds. Errors are never shared, because
+   * each run has its own timeout and signal.
+   */
   async answer<Answer>(
     id: string,
     send: () => Promise<Measured<Answer>>,

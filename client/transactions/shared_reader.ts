@@ -2,7 +2,7 @@
  * The interface through which a live view answers the reads of its transaction. A live view runs
  * its function again after each relevant change, and each run is a transaction without writes
  * (`run.ts`). Without this interface, each run of each view would send all its reads, even if their
- * answers are known (`live/view_reader.ts`).
+ * answers are known (`live/answer_finder.ts`).
  *
  * @module
  */
