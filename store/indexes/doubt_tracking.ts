@@ -37,6 +37,7 @@
 import { encode } from "../../base/encoding/protobuf.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 import { WORK, workToRead } from "../../base/resources/work.ts";
+import { hasNewWords } from "../../proto/formats/index_words.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
 import {
   type CheckMark,
@@ -121,8 +122,9 @@ export class DoubtTracking {
   }
 
   /**
-   * Two releases of a program may store marks at the same time. A mark that holds for every schema
-   * (`isProved`) wins, then the mark with more upgrades, and then the mark with the later revision.
+   * Two releases of a program may store marks at the same time. A mark with the present rules for
+   * words wins, then a mark that holds for every schema (`isProved`), then the mark with more
+   * upgrades, and then the mark with the later revision.
    */
   #saveMark(
     found: FoundIndex,
@@ -132,7 +134,8 @@ export class DoubtTracking {
     const key = markKeyOf(found), record = mvcc.find(key);
     const old = record && decodeMark(mvcc.valueAt(record.position));
     const isNewer = old === undefined ||
-      (Number(mark.isProved ?? false) - Number(old.isProved ?? false) ||
+      (Number(hasNewWords(mark)) - Number(hasNewWords(old)) ||
+        Number(mark.isProved ?? false) - Number(old.isProved ?? false) ||
         mark.upgrades - old.upgrades || mark.revision - old.revision) > 0;
     if (isNewer) writer.put(key, encode(writeCheckMark, mark), revision);
   }

@@ -11,11 +11,13 @@
 
 import { prefixEnd } from "../../base/encoding/latin1.ts";
 import { hasGaps, versionOfKind } from "../../proto/formats/index_doubt.ts";
+import { hasNewWords } from "../../proto/formats/index_words.ts";
 import { type CheckMark, readCheckMark } from "../../proto/generated/entry.ts";
 import type { IndexCheck, Range } from "../../proto/generated/kvstore.ts";
 import { decodeRow } from "../decode_row.ts";
 import type { Key } from "../range.ts";
 import { doubtPosition, parseDoubt } from "./doubts.ts";
+import type { FoundIndex } from "./inheritance.ts";
 import { doubtPrefixOf, type IndexPlace, prefixRange } from "./layout.ts";
 
 /**
@@ -46,9 +48,10 @@ export class CheckedRecords {
   readonly #place: Omit<IndexPlace, "index"> & { readonly prefix: Key };
   readonly #check: IndexCheck;
   readonly #state: CheckedState;
+  readonly #hasNewWords: boolean;
   #markRevision: number | undefined;
 
-  constructor(place: IndexPlace, check: IndexCheck, state: CheckedState) {
+  constructor(place: FoundIndex, check: IndexCheck, state: CheckedState) {
     const { id, tenantPrefix, index: { prefix } } = place;
     // A check after `state.revision` hasn't seen the records that were replaced in between.
     const usable = check.revisions.filter((revision) =>
@@ -59,6 +62,7 @@ export class CheckedRecords {
     this.#place = { id, tenantPrefix, prefix };
     this.#check = check;
     this.#state = state;
+    this.#hasNewWords = hasNewWords(place);
   }
 
   /**
@@ -101,6 +105,8 @@ export class CheckedRecords {
     const mark = value && decodeMark(value);
     const { upgrades, needsProof } = this.#check;
     if (mark?.upgrades !== upgrades) return 0;
+    // An upgrade that leaves the old words alone may change the new words, as by adding an integer.
+    if (this.#hasNewWords && !hasNewWords(mark)) return 0;
     // A mark is "proved" if the upgrades alone have shown that the records agree with the index, so
     // that the mark holds for every schema. Marks from clients of dkv 0.5.0, or from before cluster
     // version 16, aren't proved. A check with `needsProof`, which later clients set if they have

@@ -33,3 +33,13 @@ Deno.test("before cluster version 17, no check brings doubtsNewer into the log",
   assertEquals(logged(16), requestsWith(undefined));
   assertEquals(logged(17), requestsWith(true));
 });
+
+Deno.test("before cluster version 17, no note of a check brings wordsVersion into the log", () => {
+  const index = { prefix: "a/", name: "n", fields: ["n"], unique: false };
+  const noteWith = (wordsVersion: number | undefined): Request => (
+    { type: "noteCheck", index, upgrades: 1, revision: 1, wordsVersion }
+  );
+  const logged = (clusterVersion: number) =>
+    withIndexRules(noteWith(17), { footprint: all(), clusterVersion });
+  assertEquals([logged(16), logged(17)], [noteWith(undefined), noteWith(17)]);
+});

@@ -122,7 +122,8 @@ class World {
       count += step.totals[0]?.count ?? 0;
       scanned += step.scanned;
       if (!step.more || keys.length === parts.limit) {
-        return { keys, count, scanned, wordsVersion: step.wordsVersion };
+        const { wordsVersion, doubts } = step;
+        return { keys, count, scanned, wordsVersion, doubts };
       }
       cursor = step.cursor;
     }
@@ -260,6 +261,28 @@ Deno.test("word conversion: only a step that names the rules converts", () => {
   assertEquals(world.entries.length, 3);
   world.apply(CONVERT);
   assertEquals(world.entries.length, 4);
+});
+
+Deno.test("word conversion: a check by the old rules covers no record afterwards", () => {
+  const world = new World(), index = INDEXES[0]!;
+  world.apply(put("own:1", '{"text":"Wi-Fi"}'));
+  world.createIndexes();
+  const note = (wordsVersion?: number) => {
+    const mark = { upgrades: 1, revision: world.store.revision, wordsVersion };
+    world.apply({ type: "noteCheck", index, isProved: true, ...mark });
+  };
+  const check = { upgrades: 1, revisions: [], harmlessKinds: [] };
+  const isCovered = () =>
+    !world.scan({ index, equals: [] }, { check }).doubts!.remain;
+  note();
+  assert(isCovered());
+  while (world.store.indexWork.hasOldWords) world.apply(CONVERT);
+  assert(!isCovered());
+  note();
+  assert(!isCovered());
+  note(WORDS_VERSION);
+  note();
+  assert(isCovered());
 });
 
 Deno.test("searches: read no record for a count, and a huge text only once", () => {
