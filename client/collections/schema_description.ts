@@ -8,7 +8,7 @@
  */
 
 import { type StandardSchema, unchecked } from "./schema.ts";
-import { type LibraryPart, partOf, rootOf } from "./schema_parts.ts";
+import { type LibraryPart, type Part, partOf, rootOf } from "./schema_parts.ts";
 
 /** What a schema does at one path. Each value is also the reason for the slow way. @internal */
 export interface PathDescription {
@@ -30,8 +30,11 @@ export interface PathDescription {
   readonly gap: typeof GAPS[number] | "optional" | "untrusted";
 }
 
-/** What one branch of a schema does. `"converted"` is a transform that no missing field reaches. */
-type Fact = typeof GAPS[number] | "shown" | "hidden" | "converted";
+/**
+ * What one branch of a schema does. `"converted"` is a transform that no missing field reaches, and
+ * `"open"` is a field that takes any value.
+ */
+type Fact = typeof GAPS[number] | "shown" | "hidden" | "converted" | "open";
 
 /** The worst comes first, and decides. */
 const GAPS = [
@@ -43,6 +46,8 @@ const GAPS = [
 ] as const;
 /** Ends the walk through a schema whose function makes new parts for ever. */
 const NESTING_MAX = 100;
+/** The libraries drop some of these names, unless an object declares them. */
+const DROPPED = ["__proto__", "prototype", "constructor"];
 
 const roots = new WeakMap<StandardSchema, LibraryPart | null>();
 
@@ -93,14 +98,30 @@ function factsOf(
     branches.some((facts) => describe(facts).visibility === "shown");
   const facts = branches.flat().concat(part.effect ?? [])
     .filter((fact) => !isMerged || fact !== "hidden");
-  if (name === undefined) return facts.concat("shown", part.fill ?? []);
-  if (part.fields === undefined) return facts;
-  const isDeclared = Object.hasOwn(part.fields, name);
-  const field = isDeclared ? part.fields[name] : part.rest;
-  if (field === undefined) return facts.concat("hidden");
-  const ofField = factsOf(field, { path: below, above: [] });
-  if (below.length > 0) return facts.concat(ofField);
-  return isDeclared && !partOf(field).isOptional
-    ? facts.concat(ofField, "required")
-    : facts.concat(ofField.includes("transform") ? "converted" : "shown");
+  if (name === undefined) {
+    return facts.concat("shown", part.fill ?? [], part.isOpen ? "open" : []);
+  }
+  facts.push(...factsOfField(part, { name, below }));
+  // If a refinement deletes a field with a type, a read refuses the record. But an open field then
+  // looks like an unknown field, which a read hides (`findDropped` in `schema.ts`).
+  const mayHide = facts.includes("open") && (part.effect ||
+    part.inner?.some((inner) => partOf(inner).effect));
+  return mayHide ? facts.concat("converted") : facts;
+}
+
+function factsOfField(
+  { fields, rest }: Part,
+  { name, below }: { name: string; below: readonly string[] },
+): Fact[] {
+  if (fields === undefined) return [];
+  const isDeclared = Object.hasOwn(fields, name);
+  const field = isDeclared ? fields[name] : rest;
+  if (field === undefined) return ["hidden"];
+  const facts = factsOf(field, { path: below, above: [] });
+  if (!isDeclared && DROPPED.includes(name)) facts.push("converted");
+  if (below.length > 0) return facts;
+  if (isDeclared && !partOf(field).isOptional) return facts.concat("required");
+  // No missing field reaches these parts.
+  return facts.map((fact) => fact === "transform" ? "converted" : fact)
+    .filter((fact) => !GAPS.some((gap) => gap === fact));
 }

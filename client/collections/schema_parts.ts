@@ -21,7 +21,9 @@ export interface Part {
   readonly fields?: Readonly<Record<string, LibraryPart>> | undefined;
   /** The part for all other fields; undefined if the output lacks them. */
   readonly rest?: LibraryPart | undefined;
-  /** The program's code that gets the value. A refinement is taken to leave it as it is. */
+  /** True if the part takes a value of any type. */
+  readonly isOpen?: boolean;
+  /** The program's code that gets the value. A refinement is taken to fill no field. */
   readonly effect?: "transform" | "refinement" | undefined;
   /** Set if the part may give a missing field a value: null, or another default. */
   readonly fill?: "null" | "default" | undefined;
@@ -45,6 +47,7 @@ interface ZodPart {
     readonly optin?: string;
     readonly innerType?: ZodPart;
     readonly values?: ReadonlySet<string>;
+    readonly version: { readonly major: number };
     readonly traits?: ReadonlySet<string>;
   };
 }
@@ -77,6 +80,17 @@ const SCALAR =
 const ZOD_WRAPPER = /^(optional|nullable|readonly)$/;
 const ZOD_CONTAINER =
   /^(array|tuple|union|intersection|lazy|nonoptional|default|prefault|pipe)$/;
+const ZOD_CHECK =
+  /^(custom|(string|number|bigint)_format|(greater|less)_than|multiple_of|property|properties)$/;
+const VALIBOT_CHECKS = new Set(
+  `base64 bic bytes check check_items code_points credit_card cuid2 decimal digits domain email
+  emoji empty ends_with every_item excludes finite graphemes gt_value guard hash hex_color
+  hexadecimal imei includes integer ip ipv4 ipv6 isbn iso_date iso_date_time iso_date_time_second
+  iso_time iso_time_second iso_timestamp iso_week isrc jws_compact ksuid lt_value mac mac48 mac64
+  multiple_of nanoid non_trimmed octal partial_check raw_check regex rfc_email safe_integer size
+  slug some_item starts_with trimmed ulid url uuid value values words entries length mime_type`
+    .split(/\s+/),
+);
 const VALIBOT_OPTIONAL = /^(optional|exact_optional|nullish)$/;
 const VALIBOT_OBJECT = /^((loose_|strict_)?object|object_with_rest)$/;
 /** Without `lazy`, whose function may choose a schema by the value. */
@@ -84,9 +98,9 @@ const VALIBOT_CONTAINER =
   /^(array|(loose_|strict_)?tuple|tuple_with_rest|union|variant|intersect|nullable|undefinedable|non_(nullable|nullish|optional))$/;
 /** Checks and actions that run none of the program's code, and neither fill nor hide a field. */
 const HARMLESS =
-  /^((min_|max_)?(length|entries)|length_equals|non_empty|describe|meta|brand|flavor|readonly|normalize|trim(_start|_end)?|to_[a-z]+_case)$/;
+  /^((min_|max_)?(length|entries)|length_equals|non_empty|describe|meta|brand|flavor|readonly|normalize|trim(_start|_end)?|to_(lower|upper|camel|kebab|pascal|snake)_case)$/;
 const ANYTHING: ValibotPart = { kind: "schema", type: "any" };
-const OPEN: Part = { fields: {}, rest: ANYTHING };
+const OPEN: Part = { fields: {}, rest: ANYTHING, isOpen: true };
 
 const parts = new WeakMap<LibraryPart, Part>();
 
@@ -108,38 +122,40 @@ export function partOf(source: LibraryPart): Part {
 export function rootOf(schema: StandardSchema): LibraryPart | null {
   const { vendor, jsonSchema } = Object(schema["~standard"]);
   if (vendor !== "zod" && vendor !== "valibot") return null;
-  if ("_zod" in schema || "~run" in schema) {
-    return schema as unknown as LibraryPart;
-  }
+  if ("_zod" in schema || "~run" in schema) return Object(schema);
   const pipe: LibraryPart[] = [];
-  const append = (
-    { jsonSchema, valibotSchema, valibotAction }: Record<string, ValibotPart>,
-  ) => ({ pipe: [...jsonSchema!.pipe ?? [], valibotSchema ?? valibotAction] });
   const libraryOptions = {
+    // By default, both converters throw for a date.
     unrepresentable: "any",
+    errorMode: "ignore",
     override: ({ zodSchema, path }: { zodSchema: ZodPart; path: unknown[] }) =>
       path.length === 0 && pipe.push(zodSchema),
-    // By default, Valibot converts only one end of a pipe, and throws for a date or a check.
-    typeMode: "ignore",
-    errorMode: "ignore",
-    definitions: {},
-    overrideSchema: append,
-    overrideAction: append,
+    // The hooks of @valibot/to-json-schema 1.8 get a pipe's items, but not the pipe, which may have
+    // a fallback. The converter begins with the definitions, and then looks up the whole schema.
+    definitions: { first: ANYTHING },
+    overrideSchema({ referenceMap }: { referenceMap: Map<object, unknown> }) {
+      referenceMap.get = (part) => {
+        if (pipe.length === 0) pipe.push(part as ValibotPart);
+        return Map.prototype.get.call(referenceMap, part);
+      };
+    },
   };
-  const json = jsonSchema?.input({ target: "draft-2020-12", libraryOptions });
-  if (vendor === "valibot") pipe.push(...json?.pipe ?? []);
+  jsonSchema?.input({ target: "draft-2020-12", libraryOptions });
   return pipe.length > 0 ? { ...ANYTHING, pipe: pipe as ValibotPart[] } : null;
 }
 
-function ofZod({ _zod: { def, innerType: lazy, traits } }: ZodPart): Part {
+function ofZod({ _zod }: ZodPart): Part {
+  const { def, innerType: lazy, traits, version } = _zod;
   const { type, innerType, catchall, keyType, valueType } = def;
-  if (SCALAR.test(type)) return { fill: def.coerce ? "default" : undefined };
   const checks = (def.checks ?? []).map(({ _zod }) => _zod.def.check!)
-    .filter((check) => !HARMLESS.test(check));
+    .filter((check) => !HARMLESS.test(check))
+    .filter((check) => check !== "overwrite" || !SCALAR.test(type));
   // A pipe with a `transform` of its own is a codec. A loose record skips some of its fields.
-  if (checks.includes("overwrite") || def.transform || def.mode === "loose") {
-    return { effect: "transform" };
-  }
+  const isPlain = version.major === 4 && !def.transform &&
+    (def.mode ?? "strict") === "strict" &&
+    checks.every((check) => ZOD_CHECK.test(check));
+  if (!isPlain) return { effect: "transform" };
+  if (SCALAR.test(type)) return { fill: def.coerce ? "default" : undefined };
   const effect = checks.length > 0 || type === "custom"
     ? "refinement"
     : undefined;
@@ -175,10 +191,11 @@ function ofValibot(part: ValibotPart): Part {
   const { kind, type, pipe, entries: fields, rest } = part;
   if (kind !== "schema") {
     if (kind === "metadata" || HARMLESS.test(type)) return {};
-    const isCheck = kind === "validation" || type === "guard";
+    const isCheck = VALIBOT_CHECKS.has(type.replace(/^(min|max|not)_/, ""));
     return { effect: isCheck ? "refinement" : "transform" };
   }
-  if (part.fallback !== undefined) return { effect: "transform" };
+  // Even a fallback of undefined hides a stored value.
+  if ("fallback" in part) return { effect: "transform" };
   // An object decides about a missing field by these two properties, which a pipe repeats.
   const fill = fillOf(part.default, part.default !== undefined);
   const isOptional = VALIBOT_OPTIONAL.test(type) && !fill;

@@ -88,8 +88,40 @@ Deno.test("a path passes arrays, null, references and dictionaries", () => {
 
 Deno.test("a refinement on the way may refuse a gap", () => {
   const ways = [place.refine(same), z.array(place).superRefine(() => {})];
-  for (const way of [...ways, z.custom()]) {
+  for (const way of ways) {
     assertEquals(under(way, "city"), "shown, refinement");
+  }
+});
+
+Deno.test("a refinement may hide a field that takes any value", () => {
+  const open = z.object({ town: z.unknown().optional() });
+  const ways = [
+    place.loose().refine(same),
+    open.refine(same),
+    z.array(open).refine(same),
+    z.custom(),
+  ];
+  for (const way of ways) {
+    assertEquals(under(way, "town"), "transform, refinement");
+  }
+  assertEquals(under(place.loose().refine(same), "city"), "shown, refinement");
+});
+
+Deno.test("a part that a later release of Zod adds proves nothing", () => {
+  const later = (schema: z.ZodType, def: object) =>
+    schema.clone({ ...schema.def, ...def });
+  const checks = [new z.core.$ZodCheck({ check: "later" })];
+  const major = place.clone();
+  Object.assign(major._zod, { version: { major: 5 } });
+  const ways = [
+    later(place, { type: "later" }),
+    later(place, { checks }),
+    later(z.object({ city: later(text, { checks }) }), {}),
+    later(z.record(text, text), { mode: "later" }),
+    major,
+  ];
+  for (const way of ways) {
+    assertEquals(under(way, "city"), "transform, transform");
   }
 });
 

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { equal, rejects } from "node:assert/strict";
+import { equal, ok, rejects } from "node:assert/strict";
 import { toStandardJsonSchema } from "@valibot/to-json-schema";
 import { type } from "arktype";
 import {
@@ -201,6 +201,7 @@ const wordsOf = (schema: StandardSchema, path: string) =>
   Object.values(describePath(schema, path.split("."))).join(", ");
 const same = v.transform((value) => value), string = v.string();
 const place = v.object({ city: v.optional(string) });
+const holds = v.check<Record<string, unknown>>(() => true);
 const fields: [v.GenericSchema, path: string, words: string][] = [
   [v.date(), "", "shown, required"],
   [v.nullish(v.pipe(string, v.trim(), v.brand("A"))), "", "shown, optional"],
@@ -220,6 +221,13 @@ const fields: [v.GenericSchema, path: string, words: string][] = [
   [v.pipe(place, v.check(() => true)), ".city", "shown, refinement"],
   [v.pipe(v.unknown(), same, place), ".city", "transform, transform"],
   [v.lazy(() => place), ".city", "transform, transform"],
+  [v.fallback(v.pipe(place), { city: "a" }), ".city", "transform, transform"],
+  [v.fallback(v.optional(string), undefined), "", "transform, transform"],
+  [v.pipe(v.looseObject({}), holds), ".city", "transform, refinement"],
+  [v.record(string, string), ".constructor", "transform, optional"],
+  [v.pipe(string, v.email(), v.maxBytes(9)), "", "shown, required"],
+  [v.pipe(place, { ...holds, type: "new" }), ".city", "transform, transform"],
+  [{ ...place, type: "new" }, ".city", "transform, transform"],
 ];
 for (const [field, path, words] of fields) {
   const schema = v.object({ field });
@@ -228,6 +236,14 @@ for (const [field, path, words] of fields) {
     if (path === "") continue;
     equal(wordsOf(toStandardJsonSchema(field), path.slice(1)), words);
   }
+}
+// Each check of this release of Valibot is known.
+const checks = Object.values<unknown>(v)
+  .filter((make) => String(make).includes('kind: "validation"'));
+ok(checks.length > 50);
+for (const make of checks as CallableFunction[]) {
+  const schema = v.object({ field: v.pipe(string, make([])) });
+  equal(wordsOf(schema, "field"), "shown, required", make.name);
 }
 const small = mini.object({
   city: mini.optional(mini.string().check(mini.trim())),
