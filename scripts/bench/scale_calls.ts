@@ -31,6 +31,8 @@ export const MEMBER = z.object({
   credit: z.number(),
 });
 export type Member = z.infer<typeof MEMBER>;
+/** The schema of a later release. No stored record has its new field. */
+export const LATER_MEMBER = MEMBER.extend({ plan: z.string().default("free") });
 export type Pair<T> = readonly [T, T];
 
 /** A collection of dkv, or a table of PostgreSQL. */
@@ -60,6 +62,8 @@ export interface CallServer {
   readonly members: Members;
   /** The same records again. In dkv, the collection has an upgrade, which all records have. */
   readonly upgraded: Members;
+  /** The records of `members`, read with {@linkcode LATER_MEMBER}. */
+  readonly later: Pick<Members, "pageOfTeam">;
   /** Waits for the work that writes have left to do. */
   settle(): Promise<unknown>;
   work(): Promise<Work>;
@@ -88,6 +92,13 @@ const READS: readonly Call[] = [{
   name: "page of 100 by an index, with `$v`",
   inFlight: 8,
   issue: ({ server, ids }, n) => pageByIndex(server.upgraded, { ids, n }),
+}, {
+  name: "page of 100 that lack a default",
+  inFlight: 8,
+  async issue({ server, ids }, n) {
+    const page = await pageByIndex(server.later, { ids, n });
+    assert(page.every((member) => "plan" in member), "A default is missing");
+  },
 }, {
   name: "page of 20 by key",
   inFlight: 8,
@@ -172,14 +183,15 @@ function assertIsMember(member: Member | null | undefined, n: number): void {
 }
 
 async function pageByIndex(
-  members: Members,
+  members: Pick<Members, "pageOfTeam">,
   { ids, n }: { ids: readonly string[]; n: number },
-): Promise<void> {
+): Promise<Member[]> {
   const team = ids[founderOf(n, ids.length)]!;
   const reverse = hashOf(n) % 2 === 0;
   const page = await members.pageOfTeam(team, { limit: 100, reverse });
   const isFull = page.length === 100;
   assert(isFull && page.every((one) => one.team === team), "A page is wrong");
+  return page;
 }
 
 /**

@@ -6,6 +6,7 @@
  */
 
 import { fail } from "@std/assert";
+import type { z } from "zod";
 import { closedLoop } from "../../cli/load.ts";
 import type { Client, RecordUpgrade } from "../../mod.ts";
 import {
@@ -16,7 +17,9 @@ import {
 import type { Cleanup } from "./cleanup.ts";
 import {
   type CallServer,
+  LATER_MEMBER,
   MEMBER,
+  type Member,
   memberOf,
   type Members,
 } from "./scale_calls.ts";
@@ -35,6 +38,11 @@ export async function openCallNode(
       prefix: "next/",
       upgrades: [() => fail("A record lacks its version")],
     }),
+    later: membersOf(kv, {
+      prefix: USER_PREFIX,
+      upgrades: [],
+      schema: LATER_MEMBER,
+    }),
     settle,
     work,
   };
@@ -42,9 +50,13 @@ export async function openCallNode(
 
 function membersOf(
   kv: Client,
-  { prefix, upgrades }: { prefix: string; upgrades: RecordUpgrade[] },
+  { prefix, upgrades, schema = MEMBER }: {
+    prefix: string;
+    upgrades: RecordUpgrade[];
+    schema?: z.ZodType<Member, Member>;
+  },
 ): Members {
-  const members = kv.collection(prefix, MEMBER, {
+  const members = kv.collection(prefix, schema, {
     indexes: USER_INDEXES,
     upgrades,
   });

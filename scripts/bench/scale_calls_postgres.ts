@@ -6,11 +6,13 @@
  * @module
  */
 
+import type { z } from "zod";
 import { workOf } from "../../tests/harness/memory.ts";
 import { idOf } from "../../tests/harness/user_records.ts";
 import type { Postgres } from "./postgres.ts";
 import {
   type CallServer,
+  LATER_MEMBER,
   MEMBER,
   type Member,
   memberOf,
@@ -77,6 +79,7 @@ export async function createCallTables(
   return {
     members: { ...readsOf(postgres, "users"), ...writesOf(postgres, "users") },
     upgraded: { ...readsOf(postgres, "next"), ...writesOf(postgres, "next") },
+    later: readsOf(postgres, "users", { schema: LATER_MEMBER }),
     // Checkpoints are minutes apart. One after each turn would make the next turn log whole pages.
     settle: () => Promise.resolve(),
     work: () => workOf(postgres.pid()),
@@ -88,6 +91,7 @@ type Writes = Pick<Members, "load" | "update" | "updateBoth">;
 function readsOf(
   { query }: Postgres,
   table: string,
+  { schema = MEMBER }: { schema?: z.ZodType<Member> } = {},
 ): Omit<Members, keyof Writes> {
   const run = runnerOf(table);
   return {
@@ -97,10 +101,10 @@ function readsOf(
         team,
         limit,
       ]);
-      return rows.map(parse);
+      return rows.map((row) => parse(row, schema));
     },
     pageFrom: async (id, limit) =>
-      (await run(query, ["from", id, limit])).map(parse),
+      (await run(query, ["from", id, limit])).map((row) => parse(row, schema)),
     async list(visit) {
       let last: string | undefined = "";
       while (last !== undefined) {
@@ -109,13 +113,13 @@ function readsOf(
           last,
           LIST_PAGE_RECORDS,
         ]);
-        for (const row of rows) visit(parse(row));
+        for (const row of rows) visit(parse(row, schema));
         last = rows[LIST_PAGE_RECORDS - 1]?.id;
       }
     },
     async get(id) {
       const [row] = await run(query, ["get", id]);
-      return row ? parse(row) : null;
+      return row ? parse(row, schema) : null;
     },
     getMany: async (ids) => inOrder(await run(query, ["getMany", ids]), ids),
   };
@@ -154,10 +158,10 @@ function writesOf({ query, transaction }: Postgres, table: string): Writes {
   };
 }
 
-function parse({ doc }: Row): Member {
+function parse({ doc }: Row, schema: z.ZodType<Member> = MEMBER): Member {
   doc["createdAt"] = new Date(doc["createdAt"] as number);
   doc["updatedAt"] = new Date(doc["updatedAt"] as number);
-  return MEMBER.parse(doc);
+  return schema.parse(doc);
 }
 
 function docOf(member: Member): object {

@@ -1,19 +1,27 @@
 /** The shortcuts for values that a schema leaves alone give the same answers as the long way. */
 
-import { assertEquals, assertThrows } from "@std/assert";
+import { assert, assertEquals, assertThrows } from "@std/assert";
 import * as fc from "fast-check";
 import { Buffer } from "node:buffer";
 import { z } from "zod";
 import "../../harness/seed.ts";
 import {
+  addedFields,
   copyRecordValue,
   differences,
   isEqual,
 } from "../../../client/collections/difference.ts";
 import { InvalidValueError } from "../../../client/collections/invalid_value.ts";
-import { parseJson, toStored } from "../../../client/collections/schema.ts";
+import {
+  parseJson,
+  type ReadValue,
+  toStored,
+} from "../../../client/collections/schema.ts";
 import { toBytes } from "../../../client/calls/keys.ts";
-import { decodeExtendedJson } from "../../../proto/formats/extended_json.ts";
+import {
+  decodeExtendedJson,
+  isPlainObject,
+} from "../../../proto/formats/extended_json.ts";
 
 Deno.test("difference: two values are equal if they have no differences", async () => {
   const texts = [
@@ -35,6 +43,90 @@ Deno.test("difference: two values are equal if they have no differences", async 
     assertEquals(isEqual(old, copyRecordValue(old)), true);
   });
   await fc.assert(agree, { numRuns: 3000 });
+});
+
+Deno.test("difference: the added fields are the differences, unless there are others", async () => {
+  const name = fc.constantFrom("a", "b", "0", "__proto__", "constructor");
+  const { value } = fc.letrec((tie) => ({
+    value: fc.oneof(
+      { maxDepth: 3 },
+      fc.constantFrom(0, null, undefined, new Date(0)),
+      fc.array(tie("value"), { maxLength: 2 }),
+      fc.array(fc.tuple(name, tie("value")), { maxLength: 3 }).map(
+        Object.fromEntries,
+      ),
+    ),
+  }));
+  /** Leaves out fields at any depth. Two random values rarely differ only by added fields. */
+  const thinned = (part: unknown, isLeftOut: Iterator<boolean>): unknown => {
+    if (Array.isArray(part)) {
+      return part.map((item) => thinned(item, isLeftOut));
+    }
+    if (!isPlainObject(part)) return part;
+    const fields = Object.entries(part).filter(() => !isLeftOut.next().value);
+    return Object.fromEntries(
+      fields.reverse().map((
+        [name, field],
+      ) => [name, thinned(field, isLeftOut)]),
+    );
+  };
+  const ids = (paths: readonly unknown[] | null) =>
+    paths?.map((path) => JSON.stringify(path)).sort();
+  let withAdded = 0;
+  const agree = fc.property(
+    value,
+    value,
+    fc.array(fc.boolean()),
+    (whole, other, isLeftOut) => {
+      const values = [whole, other, thinned(whole, isLeftOut.values())];
+      for (const old of values) {
+        for (const next of values) {
+          const found = differences(old, next);
+          const areAdded = found.every(({ kind }) => kind === "added");
+          assertEquals(
+            ids(addedFields(old, next)),
+            ids(areAdded ? found.map(({ path }) => path) : null),
+          );
+          assertEquals(isEqual(old, next), found.length === 0);
+          if (areAdded && found.length > 0) withAdded++;
+        }
+      }
+    },
+  );
+  await fc.assert(agree, { numRuns: 2000 });
+  assert(withAdded > 100, `Only ${withAdded} pairs had added fields`);
+});
+
+Deno.test("values: a read with known defaults gives what the first read of a schema gives", () => {
+  let counter = 0;
+  const newSchema = () =>
+    z.object({
+      role: z.string().trim().default("user"),
+      id: z.number().default(() => counter++),
+      items: z.array(z.object({ count: z.number().default(1) })).default([]),
+    });
+  const read = (record: object, schema: ReturnType<typeof newSchema>) => {
+    let noted: object | undefined;
+    const noteRead = (_: unknown, { added, ...values }: ReadValue) =>
+      noted = { ...values, added: added.map(String).sort() };
+    const json = { key: "key", value: toBytes(JSON.stringify(record)) };
+    try {
+      return { output: parseJson(json, { schema, noteRead }), noted };
+    } catch (error) {
+      return { error: String(error), noted };
+    }
+  };
+  const used = newSchema();
+  const items = [undefined, [{}], [{ count: 2 }, {}], [{ unknown: 1 }]];
+  for (const role of [undefined, "admin", " admin"]) {
+    for (const fields of [{}, { id: 1 }, { id: 1, unknown: 1 }]) {
+      for (const record of items.map((items) => ({ items, role, ...fields }))) {
+        const first = read(record, newSchema());
+        assertEquals("error" in first, role === " admin" || !("id" in fields));
+        assertEquals([read(record, used), read(record, used)], [first, first]);
+      }
+    }
+  }
 });
 
 Deno.test("values: a put runs a schema once, unless a read might see another value", () => {
