@@ -5,7 +5,6 @@
  * @module
  */
 
-import { statSync } from "node:fs";
 import { DkvError, type ErrorCode } from "../errors.ts";
 
 /** The name of an open file. No other file can get its inode for as long as it is open. */
@@ -30,7 +29,16 @@ export class FileName {
   }
 }
 
+/** A node calls this for thousands of files, and `node:fs` takes more than twice as long. */
 function inodeOf(path: string): string | null {
-  const stats = statSync(path, { throwIfNoEntry: false });
-  return stats === undefined ? null : `${stats.dev}/${stats.ino}`;
+  try {
+    const { dev, ino } = Deno.statSync(path);
+    return `${dev}/${ino}`;
+  } catch (error) {
+    const { NotADirectory, NotFound } = Deno.errors;
+    if (error instanceof NotFound || error instanceof NotADirectory) {
+      return null;
+    }
+    throw error;
+  }
 }

@@ -1,7 +1,8 @@
-/** The lock of a data directory, and the names of its open files. */
+/** The lock of a data directory, the names of its open files, and their verification. */
 
 import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
+import { MIB } from "../../../base/limits.ts";
 import { Logger } from "../../../base/monitoring/log.ts";
 import { allSteps } from "../../../base/resources/scheduler.ts";
 import { DataDirectory } from "../../../cluster/disk/data_directory.ts";
@@ -54,8 +55,12 @@ directoryTest(
     const names = ["default.db-log.1", "default.db", "g1.db", "g1.db-wal"];
     for (const file of names.map((name) => `${path}/${name}`)) {
       const assertNoticed = () =>
-        assertThrows(() => files.checkNames(), DkvError, `${file} was deleted`);
-      files.checkNames();
+        assertThrows(
+          () => allSteps(files.checkNames()),
+          DkvError,
+          `${file} was deleted`,
+        );
+      allSteps(files.checkNames());
       Deno.renameSync(file, `${path}/away`);
       assertNoticed();
       Deno.copyFileSync(`${path}/away`, file);
@@ -74,8 +79,35 @@ directoryTest(
     Deno.removeSync(frozen!.path);
     closed!.abandon();
     files.setAside("g2");
-    files.checkNames();
+    allSteps(files.checkNames());
     Deno.removeSync(`${path}/default.db`);
-    assertThrows(() => files.checkNames(), DkvError, "default.db was deleted");
+    assertThrows(
+      () => allSteps(files.checkNames()),
+      DkvError,
+      "default.db was deleted",
+    );
+  },
+);
+
+directoryTest(
+  "data directory: a file is replaced without waiting for the verification of other files",
+  async (path) => {
+    using opened = openReplicas(path, 3);
+    const { files, disks } = opened;
+    const read: string[] = [],
+      verify = files.workers.verify.bind(files.workers);
+    files.workers.verify = (file) =>
+      verify(file).then(() => void read.push(file));
+    const verified = disks.map((disk) => {
+      disk.rows.save("start", { padding: "x".repeat(3 * MIB) });
+      disk.rows.commits.commitBlocking();
+      return new Promise((done) => files.verify(disk, done));
+    });
+    const replaced = disks[1]!;
+    await files.obsolete.readersEnded(replaced.path);
+    assertEquals(read, []);
+    replaced.rows.file.wal.freeze();
+    assertEquals(await Promise.all(verified), [null, null, null]);
+    assertEquals(read, [`${path}/default.db`, `${path}/g2.db`]);
   },
 );
