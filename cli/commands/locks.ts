@@ -421,7 +421,13 @@ async function runWhileHeld(
     const isSentToBoth = signal === "SIGINT" && Deno.stdin.isTerminal();
     if (!isSentToBoth) signalTo(child, signal);
   });
-  const { code } = await child.status;
+  const { code, signal } = await child.status;
   clearTimeout(timer);
+  // Deno can't pass on the setting of `nohup`. In a session of its own, the command would outlast
+  // a logout, but also the kill of the process group, and so run without the lock.
+  if (signal === "SIGHUP" && stop.received === null) {
+    const advice = "To outlast a logout, it needs its own nohup, after --";
+    note(`dkv: ${command} was ended by SIGHUP. ${advice}`);
+  }
   return held.signal.aborted ? EXIT.error : code;
 }

@@ -61,6 +61,9 @@ function parentOfShell(pid: number): string | null {
 /**
  * Calls `stop` when the npx that has started this process has exited. npm 11 runs commands in a
  * shell. That shell may end without forwarding a signal, or outlive npx.
+ *
+ * A logout ends npx even under `nohup`. So after SIGHUP, the command alone decides whether it stops
+ * (`cli/signals.ts`).
  */
 function stopWithNpx(stop: () => void): void {
   const { npm_lifecycle_event: event, npm_lifecycle_script: script = "" } =
@@ -68,10 +71,13 @@ function stopWithNpx(stop: () => void): void {
   if (event !== "npx" || !/^["']?dkv["']?$/.test(script)) return;
   const { ppid } = process;
   const npx = parentOfShell(ppid);
+  let isHungUp = false;
+  process.on("SIGHUP", () => isHungUp = true);
   const timer = setInterval(() => {
     if (process.ppid === ppid && parentOfShell(ppid) === npx) return;
     clearInterval(timer);
-    stop();
+    // The listener of a signal that has already arrived runs first.
+    setImmediate(() => isHungUp || stop());
   }, PARENT_POLL_MS).unref();
 }
 

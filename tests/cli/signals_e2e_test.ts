@@ -28,6 +28,11 @@ clusterTest(
     await output.until(/after/);
     watch.kill("SIGTERM");
     await Promise.all([output.rest(), watch.stderr.cancel()]);
+    const job = ["lock", "job", "--", "sh", "-c", "kill -HUP $PPID $$"];
+    const { code, stderr } = await start(job, { env: endpoints(cluster) })
+      .output();
+    assertEquals(code, 129);
+    assertMatch(new TextDecoder().decode(stderr), /needs its own nohup/);
     assertEquals((await cluster.stop("node1")).code, 0);
   },
 );

@@ -7,8 +7,10 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
+import { setTimeout as delay } from "node:timers/promises";
 import { LISTENING } from "../../base/monitoring/log.ts";
 import { Subprocess } from "../../cli/launch/launcher.ts";
+import { PARENT_POLL_MS } from "../../cli/launch/node_flags.ts";
 import { CLIENT_ENTRIES } from "../../scripts/client_entries.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
@@ -359,6 +361,25 @@ async function checkOwnNodes(project: PackedProject): Promise<void> {
   await project.run("npx", "--no-install", "jest", cache);
 }
 
+/** A logout sends SIGHUP to the whole process group. That ends npx, but not the node. */
+async function checkLogout({ path: cwd }: PackedProject): Promise<void> {
+  const [address = ""] = freeAddresses(1);
+  const dkv = ["--no-install", "dkv"];
+  const node = ["node", "--id=n", `--nodes=n=${address}`, "--data=logout"];
+  const job = new Subprocess("setsid", { args: ["npx", ...dkv, ...node], cwd });
+  const signalGroup = (signal: string) =>
+    outcomeOf(["-c", `kill -${signal} -- -${job.pid}`], { command: "bash" });
+  await using _ = {
+    [Symbol.asyncDispose]: () =>
+      signalGroup("TERM").then(async () => void await job.exited),
+  };
+  await job.waitForLine(LISTENING);
+  await signalGroup("HUP");
+  await delay(3 * PARENT_POLL_MS);
+  const put = [...dkv, "put", "a", "b", "--endpoints", address];
+  assertEquals((await outcomeOf(put, { command: "npx", cwd })).code, 0);
+}
+
 /** The commands for one key, `list` and `status` run on Node, which lacks much of what Deno has. */
 async function checkKeyCommands({ path: cwd, env }: PackedProject) {
   const command = "npx";
@@ -470,6 +491,7 @@ needs(
     );
     await checkCommandLine(project);
     await checkNode(project);
+    await checkLogout(project);
     const [program, ...options] = DENO;
     await project.run(program, ...options, "program.mjs", endpoints);
     await project.run(program, ...options, "-RE", "both.mjs");
