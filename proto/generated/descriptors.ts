@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "3d61f927ce2c5455dd62ac1d274d1ef08a1e1da7b94f126d152b0e6002245328";
+export const SOURCES_HASH: string = "4ced949fd2a664843f7db63742f58057b2cbc514909cf0d3fc5f48f740922725";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `
