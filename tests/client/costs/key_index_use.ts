@@ -14,6 +14,10 @@ import type { Read } from "./reads.ts";
  */
 export const PASS_RECENT_DELETES: readonly string[] = [
   "Admin.browse",
+  "AllTenants.count",
+  "AllTenants.list",
+  "AllTenants.totals",
+  "AllTenants.totalsByTenant",
   "KeyReader.list among deleted keys",
   "TenantCollections.migrate",
   "Tenants.list",
@@ -38,7 +42,10 @@ export const READ_NO_PAGE: readonly string[] = [
   "KeyValue.update",
   "Tenants.reopen",
   // Likewise, and the record keeps its unique value, which then needs no search.
+  "Collection.patch",
   "Collection.update",
+  "CollectionTx.patch, first in a transaction",
+  "CollectionTx.patch, after the transaction's own write",
   "CollectionTx.update, first in a transaction",
   "CollectionTx.update, after the transaction's own write",
 ];

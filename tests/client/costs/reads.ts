@@ -66,7 +66,7 @@ const BEGINNINGS: Record<string, (tx: Tx, stage: Stage) => Promise<unknown>> = {
     users.in(tx).put("m2", userNamed("m2")),
   "in a transaction whose revision has passed": async (tx, { kv }) => {
     await tx.getMany(["old", "leased"]);
-    await kv.put("busy", "");
+    await kv.outsideTransaction(() => kv.put("busy", ""));
   },
 };
 
@@ -361,6 +361,16 @@ const TENANTS = reads(({ client }) => tenantsBeside(client), {
     await tenants.queue("later").dropAll() === 0,
 });
 
+const ALL_TENANTS = reads(
+  ({ client }) => tenantsBeside(client).collection("few/").all(),
+  {
+    "AllTenants.count": (few) => few.count(),
+    "AllTenants.list": (few) => all(few.list()),
+    "AllTenants.totals": (few) => few.totals(),
+    "AllTenants.totalsByTenant": (few) => few.totalsByTenant(),
+  },
+);
+
 const SHARDS = reads(({ sharded }) => sharded, {
   "KeyReader.getMany in all shards": (kv) =>
     kv.getMany(["a00001", "a00003", "z00000"]),
@@ -497,6 +507,7 @@ export const READS: readonly Read[] = [
   ...LOCKS,
   ...QUEUES,
   ...TENANTS,
+  ...ALL_TENANTS,
   ...SHARDS,
   ...HISTORY,
   ...CLUSTER,

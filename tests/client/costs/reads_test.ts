@@ -31,7 +31,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     MessageContext: "atomic",
     Mirror: "get list",
     QueueMessage: "text json",
-    TenantCollections: "of",
+    TenantCollections: "of in all",
     TenantQueues: "of",
     Tenants: "of collection queue",
   },
