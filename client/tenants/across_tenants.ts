@@ -84,7 +84,7 @@ async function* results<Result>(
   const ending = new AbortController(), { signal } = ending;
   const unforward = forwardAbort(given, ending), limits = { timeoutMs, signal };
   const restart = () => start?.(limits) ?? new Deadline({ signal });
-  let deadline = restart(), passed = 0;
+  let deadline = restart(), passed = 0, hasAnswer = false;
   const names = tenants(limits)[Symbol.asyncIterator]();
   const ahead: Promise<Result>[] = [];
   try {
@@ -92,6 +92,7 @@ async function* results<Result>(
       while (ahead.length < TENANTS_AT_ONCE) {
         const { done, value } = await deadline.wait(names.next());
         if (done) break;
+        hasAnswer = true;
         const attempt = () =>
           read(value, start && !isList ? deadline.left() : limits);
         ahead.push(withinQuota(attempt, { signal }));
@@ -105,7 +106,10 @@ async function* results<Result>(
       if (isList) deadline = restart();
     }
   } catch (cause) {
-    if (!start || !hasCode(cause, "DEADLINE_EXCEEDED")) throw addCaller(cause);
+    // The last requests get so little time that a healthy node seems not to respond.
+    const isLate = hasCode(cause, "DEADLINE_EXCEEDED") ||
+      (hasAnswer && cause instanceof DkvError && deadline.leftMs <= 0);
+    if (!start || !isLate) throw addCaller(cause);
     throw new DkvError(
       "DEADLINE_EXCEEDED",
       `The read of all tenants ran out of its ${

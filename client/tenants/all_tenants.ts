@@ -56,9 +56,9 @@ export type OfTenant<Item> = Item & {
  * within each tenant, by their keys or by an index.
  *
  * A call makes a request for each tenant, and reads each tenant at a revision of its own, so it
- * can't be part of a transaction. One timeout covers the whole call. If the read of one tenant
- * throws, such as INDEX_STALE, so does the call. It throws PERMISSION_DENIED unless the user may
- * read all keys.
+ * can't be part of a transaction. One timeout covers a whole count or totals. If the read of one
+ * tenant throws, such as INDEX_STALE, so does the call. It throws PERMISSION_DENIED unless the user
+ * may read all keys.
  */
 export interface AllTenants<Output, Selection> {
   /** Counts the records. */

@@ -1,8 +1,11 @@
 import { assertEquals, assertLess, assertRejects } from "@std/assert";
+import { DkvError } from "../../../base/errors.ts";
 import {
   listTenants,
   readTenants,
 } from "../../../client/tenants/across_tenants.ts";
+import { noResponse } from "../../../client/transport/channel.ts";
+import { Deadline } from "../../../client/transport/deadline.ts";
 
 const NAMES = Array.from({ length: 100 }, (_, at) => `t${at}`);
 
@@ -40,4 +43,18 @@ Deno.test("across tenants: a failure aborts the other reads", async () => {
   });
   await assertRejects(() => Array.fromAsync(reads), Error, "broken");
   assertEquals(signals.map(({ aborted }) => aborted), Array(16).fill(true));
+});
+
+Deno.test("across tenants: the end of the timeout isn't blamed on a node", async () => {
+  const cases = [[0, "DEADLINE_EXCEEDED"], [9000, "UNREACHABLE"]] as const;
+  for (const [leftMs, code] of cases) {
+    const deadline = new Deadline({ timeoutMs: 60_000 });
+    const reads = readTenants({ tenants, deadline: () => deadline }, (name) => {
+      if (name !== NAMES.at(-1)) return Promise.resolve(1);
+      Object.defineProperty(deadline, "leftMs", { value: leftMs });
+      return Promise.reject(noResponse("127.0.0.1:50051"));
+    });
+    const error = await assertRejects(() => Array.fromAsync(reads), DkvError);
+    assertEquals(error.code, code);
+  }
 });
