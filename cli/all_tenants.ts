@@ -46,19 +46,23 @@ export function tenantsOf(
 
 /**
  * Lists show a star for all tenants. In a command, the star is the name of one tenant, which would
- * find nothing.
+ * find nothing. `command` has the words before the prefix, for the advice.
  *
  * @throws {UsageError} for a prefix with that star, unless it selects some keys as it is.
  */
 export async function refuseStar(
   cli: Invocation<typeof ALL_TENANTS_FLAG>,
-  { client, keys }: { client: Client; keys: Keys },
+  { client, keys, command = cli.name }: {
+    client: Client;
+    keys: Keys;
+    command?: string;
+  },
 ): Promise<void> {
   const prefix = "prefix" in keys ? keys.prefix : undefined;
   if (typeof prefix !== "string" || !prefix.startsWith("*/")) return;
   if (!cli.flags["all-tenants"] && await client.count(keys) > 0) return;
   throw new UsageError(
-    `The * in ${prefix} is no pattern. For every tenant, write dkv ${cli.name} ${
+    `The * in ${prefix} is no pattern. For every tenant, write dkv ${command} ${
       shellWord(prefix.slice(2))
     } --all-tenants`,
   );

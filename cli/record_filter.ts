@@ -18,7 +18,7 @@ import {
   pathsOf,
 } from "../proto/formats/filter_message.ts";
 import {
-  LOCAL_TIME,
+  dateForLocalTime,
   typedCondition,
   typedFields,
 } from "../proto/formats/index_text.ts";
@@ -92,10 +92,9 @@ export function conditionsOf(
 function conditionOf(word: string): ConditionMessage {
   const [, left, operator = "", right] = TEST.exec(word) ?? [];
   const typed = left && typedCondition(`${left}=${right}`);
-  const [local, day, time = "00:00"] = LOCAL_TIME.exec(right?.trim() ?? "") ??
-    [];
-  if (local !== undefined) {
-    const [asDate, asText] = [`${day}T${time}Z`, `"${local}"`]
+  const local = right?.trim() ?? "", date = dateForLocalTime(local);
+  if (date !== undefined) {
+    const [asDate, asText] = [date, `"${local}"`]
       .map((value) => shellWord(left + operator + value));
     throw new UsageError(
       `Cannot read --filter ${word}, because a date needs a time and its zone. For dates, write ${asDate}; for texts, ${asText}`,

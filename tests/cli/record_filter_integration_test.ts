@@ -1,6 +1,6 @@
 /** Filters and totals on the command line. */
 
-import { assertEquals, assertMatch } from "@std/assert";
+import { assertEquals } from "@std/assert";
 import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { CommandLine } from "./command_line.ts";
 
@@ -155,6 +155,7 @@ clusterTest(
       "count */invoice/",
       "list */invoice/",
       "count */invoice/ --all-tenants",
+      "index query at --prefix */invoice/ --count",
     ]) {
       await dkv.exits(line, 2, / invoice\/ --all-tenants/);
     }
@@ -170,9 +171,10 @@ clusterTest(
       2,
       /'number="2026-000005"'/,
     );
-    assertMatch(
-      (await dkv.run(`${query} --from 2026-06-01 --of euros`)).err,
-      /for a date, write 2026-06-01T00:00Z/,
+    await dkv.exits(
+      `${query} --from 2026-06-01 --of euros`,
+      2,
+      /For dates, write 2026-06-01T00:00Z/,
     );
   },
 );

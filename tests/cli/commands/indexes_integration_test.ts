@@ -22,6 +22,26 @@ interface Setting {
   readonly dkv: CommandLine;
 }
 
+/** `inOslo` is a query whose next field has dates. */
+async function refuseDays(dkv: CommandLine, inOslo: string): Promise<void> {
+  for (
+    const line of [
+      `${inOslo} --from 2000-01-01 --count`,
+      `${inOslo} --equals 2000-01-01`,
+      `${inOslo} --any-of null --any-of 2000-01-01`,
+      "index del place --prefix p/ --any-of Oslo --lt 2000-01-01",
+    ]
+  ) {
+    await dkv.exits(line, 2, /write 2000-01-01T00:00Z; for texts, '"2000/);
+  }
+  // A day is a text in a field without dates, and in quotes.
+  await dkv.prints(
+    "index query code --prefix p/ --from 2000-01-01 --count",
+    "1\n",
+  );
+  await dkv.exits(`${inOslo} --from '"2000-01-01"'`, 1, /no record matches/);
+}
+
 async function createQueryAndDrop({ kv, dkv }: Setting): Promise<void> {
   await dkv.exits("index list", 1, /no indexes/);
   const born = (year: number) => ({ $date: `${year}-01-01T00:00:00Z` });
@@ -65,11 +85,8 @@ async function createQueryAndDrop({ kv, dkv }: Setting): Promise<void> {
     "dkv: no record matches. The value was read as the number 26\n",
   );
   const inOslo = "index query place --prefix p/ --equals Oslo";
-  assertMatch(
-    (await dkv.run(`${inOslo} --from 2000-01-01 --count`)).err,
-    /as the text "Oslo" and the text "2000-01-01" \(for a date, write 2000-01-01T00:00Z\)\n$/,
-  );
-  await dkv.exits(`${inOslo} --from 2000-01-01 --to ${bob}`, 4, /same type/);
+  await refuseDays(dkv, inOslo);
+  await dkv.exits(`${inOslo} --from word --to ${bob}`, 4, /same type/);
   await dkv.exits(`${inOslo} --to 2026-11-31T00:00Z`, 4, /doesn't exist/);
   await dkv.exits(
     "index query code --prefix p/ --equals [1]",
