@@ -268,6 +268,20 @@ clientSteps("searches", {
     assertEquals(await tickets.by("text").count({ search }), 1);
   },
 
+  async "end only their own view if they give up on a record"(kv) {
+    const tickets = ticketsOf(kv, "periodic/");
+    const viewOf = (search: string) =>
+      kv.live((tx) => tickets.in(tx).by("text").count({ search }));
+    await using long = viewOf(`${"a-".repeat(990)}a+`), short = viewOf("a");
+    for (const view of [long, short]) {
+      assertEquals((await view.next()).value, 0);
+    }
+    const body = `a+ ${"a ".repeat(100_000)}`;
+    await tickets.put("1", { subject: "", body, at: 1 });
+    await rejectsWith("REQUEST_TOO_LARGE", long.next());
+    assertEquals((await short.next()).value, 1);
+  },
+
   async "count their entries against a quota"(_, cluster) {
     await using kv = await create(cluster, "small", {
       quota: { keys: 100 },

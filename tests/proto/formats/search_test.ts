@@ -149,6 +149,17 @@ Deno.test("search: the limit counts what stands between spaces, and the work sta
   }
 });
 
+Deno.test("search: refuses to compare a repetitive text for long", () => {
+  const text = "一".repeat(100_000), run = "一".repeat(1990);
+  // The letters fit at each place, or all but the first letter do.
+  for (const search of [`二${run}`, `${"a-".repeat(990)}a+`]) {
+    const both = `${text} ${"a ".repeat(100_000)}`;
+    assertThrows(() => finds(search, both), DkvError, "searchComparedMax");
+  }
+  assert(finds(`二${run}`, `${run}${run}二${run}`));
+  assert(!finds("0".repeat(64), "0,".repeat(100_000)));
+});
+
 Deno.test("search: finds a phrase across two pieces of a text", () => {
   const parts = `${"z".repeat(100)} `.repeat(DIVIDED_PIECE_LENGTH / 50);
   assert(!finds("zz ", parts));
