@@ -204,6 +204,11 @@ export async function passedMoment(kv: Client): Promise<Date> {
   return new Date(timeMs);
 }
 
+/** The flag with which `dkv revert` undoes all earlier writes, and no later write. */
+export async function untilNow(kv: Client): Promise<string> {
+  return `--until ${(await passedMoment(kv)).toJSON()}`;
+}
+
 /** Resolves with the reason when a signal is aborted. */
 export function aborted(signal: AbortSignal): Promise<unknown> {
   return new Promise((resolve) => {

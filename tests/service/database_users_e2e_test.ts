@@ -268,7 +268,7 @@ clusterTest(
     const input = '{"revision":9}\n{"key":"a","value":"1"}\n';
     const { code, err } = await runDkv(["import", "-"], { env, input });
     assertEquals([code, err.includes("can recur")], [0, true], err);
-    const { out } = await runDkv(["export", "a"], { env });
+    const { out } = await runDkv(["export", "a", "--partial"], { env });
     const [head = "", record] = out.split("\n");
     assertEquals(
       [JSON.parse(head).revision, record],

@@ -17,6 +17,7 @@ import {
   ONE_NODE,
   TestCluster,
 } from "../../harness/cluster.ts";
+import { untilNow } from "../../client/helpers.ts";
 import { followInto, momentOf, ownedValues } from "./contents.ts";
 
 const EVENTS = { database: "events", timeoutMs: 60_000 };
@@ -196,7 +197,9 @@ clusterTest(
         (await dkv.json(`diff --prefix= ${at}`)).length,
         2 * KEYS.length,
       );
-      const { code, out, err } = await dkv.run(`--json revert --prefix= ${at}`);
+      const { code, out, err } = await dkv.run(
+        `--json revert --prefix= ${at} ${await untilNow(admin)}`,
+      );
       assertEquals([code, err], [0, `dkv: a revert leaves out ${QUEUES}\n`]);
       const { reverted, conflicts } = JSON.parse(out);
       assertEquals([reverted, conflicts], [KEYS.length, 0]);
