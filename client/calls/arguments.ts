@@ -99,7 +99,8 @@ function isReadable(value: unknown): boolean {
       return false;
     }
   }
-  for (const _ in value) return true;
+  // A spread copies the mark of `is()`, but no bound.
+  for (const _ in value) return describeFilterPart(value) === undefined;
   // The client's own options, such as `STEP_OF`, have symbols that aren't registered.
   return Reflect.ownKeys(value).every((name) =>
     typeof name === "symbol" && Symbol.keyFor(name) === undefined

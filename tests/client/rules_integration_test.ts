@@ -61,6 +61,7 @@ class Getters {
 const UNREADABLE = [
   is({ lt: "b" }),
   ifDefined({ lt: "b" }),
+  { timeoutMs: 1000, ...is({ lt: "b" }) },
   Promise.resolve({ lt: "b" }),
   new Map([["lt", "b"]]),
   new URLSearchParams("lt=b"),
