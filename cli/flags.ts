@@ -183,7 +183,12 @@ export function durationFlagText(ms: number): string {
  */
 export function unixMsOf(momentMs: number, nowMs: number): number {
   // The result is at least 1, because the API takes the time 0 to mean now.
-  return momentMs < 0 ? Math.max(1, nowMs + momentMs) : momentMs;
+  return isAge(momentMs) ? Math.max(1, nowMs + momentMs) : momentMs;
+}
+
+/** True if the value of a {@linkcode moment} counts back from now. */
+export function isAge(momentMs: number): boolean {
+  return momentMs < 0;
 }
 
 function parseMoment(text: string, name: string): number {

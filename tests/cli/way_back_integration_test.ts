@@ -3,7 +3,7 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { shellWord } from "../../cli/terminal.ts";
 import { DELETE_IN_BATCHES } from "../../store/operations/delete_in_batches.ts";
-import { clientSteps } from "../client/helpers.ts";
+import { clientSteps, untilNow } from "../client/helpers.ts";
 import { observe } from "../costs/counters.ts";
 import { eventually } from "../harness/cluster.ts";
 import { outputOf } from "../harness/outcome.ts";
@@ -105,7 +105,7 @@ clientSteps("way back", {
       assertEquals(await kv.count(), 1, keys);
     }
     await dkv.prints(
-      "revert --from m --to m --revision 1 --until 0s",
+      `revert --from m --to m --revision 1 ${await untilNow(kv)}`,
       "0 keys reverted\n",
     );
   },

@@ -216,6 +216,22 @@ clientSteps("careless selections", {
     assertEquals((await kv.get("raw/new"))?.modRevision, revision);
   },
 
+  async "an age is no end, because it moves on"(kv, cluster) {
+    const dkv = new CommandLine(cluster);
+    const { revision } = await kv.put("wallet/ann", "100");
+    await kv.put("wallet/ann", "0");
+    await passedMoment(kv);
+    const { code, err } = await dkv.run(
+      `revert --prefix wallet/ --revision ${revision} --until 0s`,
+    );
+    assertEquals([code, (await kv.get("wallet/ann"))?.text()], [4, "0"], err);
+    const line = /dkv (revert .*--until \S+Z.*)/.exec(err)![1]!;
+    await dkv.prints(line, "1 key reverted\n");
+    await kv.put("wallet/bob", "50");
+    await dkv.run(line);
+    assertEquals(await keysOf(kv, "wallet/"), ["wallet/ann", "wallet/bob"]);
+  },
+
   async "dkv revert prints the line with the end"(kv, cluster) {
     const dkv = new CommandLine(cluster);
     const selections = ["--prefix=-o --partial", "--from=-o --to=-p", "-- -o1"];

@@ -3,7 +3,7 @@
 import { assertEquals, assertMatch } from "@std/assert";
 import { connect } from "../../client/client.ts";
 import { layoutOf, ownerOf } from "../../proto/formats/shard_layout.ts";
-import { rejectsWith } from "../client/helpers.ts";
+import { rejectsWith, untilNow } from "../client/helpers.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 
@@ -47,8 +47,9 @@ clusterTest(
     });
 
     const time = new Date(timeMs + 1).toJSON();
-    const line =
-      `revert --until 0s --prefix user --partial --at ${time} --database ${database}`;
+    const line = `revert ${await untilNow(
+      kv,
+    )} --prefix user --partial --at ${time} --database ${database}`;
     const { code, out, err } = await runOn(cluster, ...line.split(" "));
     assertEquals(code, 0, err);
     assertMatch(out, /20 keys/);

@@ -8,7 +8,7 @@ import {
 } from "@std/assert";
 import { Admin } from "../../client/admin.ts";
 import { connect } from "../../client/client.ts";
-import { passedMoment } from "../client/helpers.ts";
+import { passedMoment, untilNow } from "../client/helpers.ts";
 import {
   clusterTest,
   eventually,
@@ -121,7 +121,7 @@ clusterTest(
     assertEquals(newLines(), [done('delete range "a/" to "a0"', 2)]);
     await expect("revert --prefix a/ --revision 6 --dry-run");
     await expect(
-      "revert --until 0s --prefix a/ --revision 6",
+      `revert ${await untilNow(kv)} --prefix a/ --revision 6`,
       done('revert "a/" to "a0" back to revision 6', 2),
     );
 

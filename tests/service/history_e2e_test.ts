@@ -370,10 +370,11 @@ clusterTest(
     const skipped = "1 left alone because of a lease, a TTL or their size\n";
     // Besides the keys of `undone`: "added", and the record of ann.
     const count = Object.keys(undone).length + 2;
-    const revert = `revert --prefix= ${period} --until 0s`;
-    await dkv.prints(revert, `${count} keys reverted; ${skipped}`);
+    const revert = async () =>
+      `revert --prefix= ${period} --until ${await momentOf(kv)}`;
+    await dkv.prints(await revert(), `${count} keys reverted; ${skipped}`);
     assertEquals(await expiries(), wanted);
-    await dkv.prints(revert, `0 keys reverted; ${skipped}`);
+    await dkv.prints(await revert(), `0 keys reverted; ${skipped}`);
   },
 );
 
@@ -743,7 +744,9 @@ clusterTest(
     const env = { DKV_ENDPOINTS: proxy.address, DKV_DATABASE: "shop" };
     const { code, out, err } = await new CommandLine(cluster, { env })
       .run(
-        `revert --prefix u --partial --at ${moment} --until 0s --timeout 30s --json`,
+        `revert --prefix u --partial --at ${moment} --until ${await momentOf(
+          kv,
+        )} --timeout 30s --json`,
       );
     const state = await stateOf(kv);
     assertEquals(written.filter((key) => state.get(key) !== "new"), []);
@@ -780,7 +783,9 @@ clusterTest(
     const env = { DKV_ENDPOINTS: proxy.address, DKV_DATABASE: "shop" };
     const [{ reverted }] = await new CommandLine(cluster, { env })
       .json(
-        `revert --prefix u --partial --at ${moment} --until 0s --timeout 30s`,
+        `revert --prefix u --partial --at ${moment} --until ${await momentOf(
+          kv,
+        )} --timeout 30s`,
       );
     assertEquals([reverted, await kv.count()], [20, 40]);
   },

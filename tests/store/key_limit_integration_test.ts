@@ -8,7 +8,7 @@ import { type Client, connect } from "../../client/client.ts";
 import { History } from "../../client/history.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { CommandLine } from "../cli/command_line.ts";
-import { rejectsWith } from "../client/helpers.ts";
+import { rejectsWith, untilNow } from "../client/helpers.ts";
 import {
   clusterTest,
   eventually,
@@ -123,7 +123,9 @@ clusterTest(
     assertEquals(await valuesIn(kv), values);
     await kv.delete(key);
     await dkv.run(
-      `revert --until 0s --prefix a/ --revision ${before} --database old`,
+      `revert ${await untilNow(
+        kv,
+      )} --prefix a/ --revision ${before} --database old`,
     );
     assertEquals(await valuesIn(kv), values);
 

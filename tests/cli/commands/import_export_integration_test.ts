@@ -17,6 +17,7 @@ import {
   type TestCluster,
 } from "../../harness/cluster.ts";
 import { Proxy } from "../../harness/proxy.ts";
+import { untilNow } from "../../client/helpers.ts";
 import { CommandLine, jsonLines } from "../command_line.ts";
 
 /** Below its default, so that only the cluster knows which values are too large. */
@@ -282,7 +283,7 @@ async function emptyShards(dkv: CommandLine, cluster: TestCluster) {
     "bob/1",
   ]);
   await tenants.prints(
-    `revert --until 0s ann/1 --revision ${revision} --until 0s`,
+    `revert ann/1 --revision ${revision} ${await untilNow(kv)}`,
   );
   await tenants.prints("get ann/1", "plums");
   await dkv.prints("database del tenants --yes");

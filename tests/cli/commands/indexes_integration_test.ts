@@ -9,6 +9,7 @@ import {
   ONE_NODE,
   type TestCluster,
 } from "../../harness/cluster.ts";
+import { untilNow } from "../../client/helpers.ts";
 import { CommandLine, jsonLines } from "../command_line.ts";
 
 const PATIENT = { timeoutMs: 30_000 };
@@ -224,11 +225,15 @@ async function moveUniqueValues({ cluster, kv, dkv }: Setting): Promise<void> {
   await kv.indexes.create(BY_RANK);
   const revision = await setRanks(kv, ranks);
   await dkv.run(`export r/ --file ${file}`);
-  const revert = `revert --until 0s --prefix r/ --revision ${revision}`;
+  const revert = async (keys: string) =>
+    `revert ${keys} --revision ${revision} ${await untilNow(kv)}`;
 
   // All keys form one cycle.
   await setRanks(kv, rotated);
-  await dkv.prints(revert, `${RANKED_KEYS} keys reverted\n`);
+  await dkv.prints(
+    await revert("--prefix r/"),
+    `${RANKED_KEYS} keys reverted\n`,
+  );
   assertEquals(await ranking(kv), ranks);
   await setRanks(kv, rotated);
   // With shards, the import warns that the unused shards keep their low revisions.
@@ -240,13 +245,13 @@ async function moveUniqueValues({ cluster, kv, dkv }: Setting): Promise<void> {
   const last = RANKED_KEYS - 1;
   for (
     const line of [
-      `revert --until 0s --from r/1 --to r/3 --revision ${revision}`,
-      `import ${file}`,
+      () => revert("--from r/1 --to r/3"),
+      () => `import ${file}`,
     ]
   ) {
     await setRanks(kv, ranks.with(0, last).with(last, 0).with(1, 1000));
     await kv.put("r/600", json({ rank: 1 }));
-    const { code, err } = await dkv.run(line);
+    const { code, err } = await dkv.run(await line());
     assertEquals(code, 1, err);
     const problems = err.replace(/.*can recur\n/, "")
       .replace(/^The moment before .*\n/m, "");

@@ -18,7 +18,7 @@ import {
 } from "../../harness/cluster.ts";
 import { createDatabase } from "../../harness/kinds.ts";
 import { smallerLimits } from "../../harness/limits.ts";
-import { rejectsWith } from "../../client/helpers.ts";
+import { rejectsWith, untilNow } from "../../client/helpers.ts";
 import { CommandLine } from "../command_line.ts";
 import { tenantsBeside } from "../../client/tenants/other_client.ts";
 
@@ -211,7 +211,7 @@ async function revertErase(dkv: CommandLine, kv: Client): Promise<void> {
   const { revision } = await notes.of("t9").put("1", { tags: ["a", "b"] });
   await kv.tenants.erase("t9");
   await dkv.prints(
-    `revert --until 0s --reopen --prefix t9/ --revision ${revision}`,
+    `revert ${await untilNow(kv)} --reopen --prefix t9/ --revision ${revision}`,
   );
   assertEquals(await notes.of("t9").by("tags").count({ equals: "b" }), 1);
   assertEquals((await kv.tenants.queue("mail").of("t9").status()).ready, 0);

@@ -6,7 +6,7 @@ import { type Client, connect } from "../../../client/client.ts";
 import type { StandardSchema } from "../../../client/collections/schema.ts";
 import { CommandLine } from "../../cli/command_line.ts";
 import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
-import { rejectsWith } from "../helpers.ts";
+import { rejectsWith, untilNow } from "../helpers.ts";
 import {
   checkReadsReturnOutput,
   checkSaveAfterLongRead,
@@ -340,7 +340,9 @@ clusterTest(
     const second = await pagesOf(wiki).put("a", { title: "second" });
 
     await cli.prints(
-      `revert --until 0s --database wiki --prefix page/ --revision ${first.revision}`,
+      `revert ${await untilNow(
+        wiki,
+      )} --database wiki --prefix page/ --revision ${first.revision}`,
     );
     assertEquals((await pagesOf(wiki).get("a"))?.title, "first");
     assertEquals(await isSaved(wiki, first.revision), false);

@@ -24,6 +24,7 @@ import {
   inEachKind,
   open,
   rejectsWith,
+  untilNow,
 } from "../helpers.ts";
 import { FaultyNetwork } from "../outcomes/faulty_network.ts";
 import { tenantsBeside } from "../tenants/other_client.ts";
@@ -429,7 +430,10 @@ clientSteps("indexes of collections", {
     const { revision } = await users.put("bob", { email: "b" });
     await users.delete("bob");
     await dkv.prints(`put tools/ann '{"email":"c"}'`, /./);
-    await dkv.prints(`revert --until 0s tools/bob --revision ${revision}`, /./);
+    await dkv.prints(
+      `revert ${await untilNow(kv)} tools/bob --revision ${revision}`,
+      /./,
+    );
     assertEquals(await keysOf(users.by("email").list()), ["bob", "ann"]);
     assertEquals(await keysOf(users.by("email").list({ revision })), [
       "ann",

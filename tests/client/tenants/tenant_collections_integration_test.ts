@@ -17,6 +17,7 @@ import {
   inEachLayout,
   type Layout,
   rejectsWith,
+  untilNow,
 } from "../helpers.ts";
 import { tenantsBeside } from "./other_client.ts";
 
@@ -220,7 +221,10 @@ clientSteps("tenant collections", {
         json(ANN),
       )
         .commit();
-      await prints(`revert --until 0s --prefix c/ --revision ${revision}`, /2/);
+      await prints(
+        `revert ${await untilNow(kv)} --prefix c/ --revision ${revision}`,
+        /2/,
+      );
       await prints(
         "index query email --prefix c/member/ --equals ann --keys-only",
         /^c\/member\/1\n$/,

@@ -7,7 +7,7 @@ import { assertEquals, assertMatch } from "@std/assert";
 import { type Client, connect, unchecked } from "../../../client/client.ts";
 import { headerOf } from "../../../cluster/backup/scan.ts";
 import { CommandLine } from "../../cli/command_line.ts";
-import { rejectsWith } from "../../client/helpers.ts";
+import { rejectsWith, untilNow } from "../../client/helpers.ts";
 import { clusterTest, ONE_NODE, TestCluster } from "../../harness/cluster.ts";
 
 interface Result {
@@ -83,7 +83,9 @@ clusterTest(
       2,
     );
     assertEquals(await rankingOf(results), ["eve", "dan"]);
-    await cli.prints(`revert --until 0s --prefix r/ --revision ${revision}`);
+    await cli.prints(
+      `revert ${await untilNow(kv)} --prefix r/ --revision ${revision}`,
+    );
     assertEquals(await rankingOf(results), RANKING);
 
     for (const index of await kv.indexes.list()) await kv.indexes.drop(index);

@@ -84,8 +84,8 @@ const KEYS: Drill[] = [
     ) => [inEvents(`get ${name}/1 --revision 2`), /REVISION_COMPACTED/]),
   },
   {
-    line: inOrders("revert --until 0s a --revision 2"),
-    before: [ORDERS, inOrders("put a old"), inOrders("put a new")],
+    line: inOrders("revert a --deleted --revision 2"),
+    before: [ORDERS, inOrders("put a old"), inOrders("del a")],
     fills: "node1",
     after: [[inOrders("get a"), /^old/]],
   },
