@@ -14,7 +14,7 @@ import { toLatin1 } from "../../base/encoding/latin1.ts";
 import { allSteps } from "../../base/resources/scheduler.ts";
 import { UNMETERED } from "../../base/resources/work.ts";
 import {
-  gapOfCursor,
+  boundaryOfCursor,
   type IndexSelection,
 } from "../../proto/formats/index_selection.ts";
 import { RankQueue } from "../../proto/formats/rank_queue.ts";
@@ -63,7 +63,7 @@ export function* matchesAmong(
   // A cursor lies between two ranks, and `bound` is the lowest rank above it. A query `isTurned` if
   // it goes on from its cursor against the direction of its first page. The first page's direction
   // still decides at which entry a record belongs, so the list is reversed only afterwards.
-  const bound = gapOfCursor(selection, query.after ?? "");
+  const bound = boundaryOfCursor(selection, query.after ?? "");
   const firsts = firstEntries(byRank(ranges, selection));
   for (const { own, rank } of isTurned ? [...firsts].reverse() : firsts) {
     if (bound === null || (reverse ? rank < bound : rank >= bound)) {

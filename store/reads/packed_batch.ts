@@ -1,21 +1,6 @@
 /**
- * Packs the ranks and versions of a batch (`scan_batches.ts`) into the typed arrays that a node
- * remembers, and reads the ranks back. A _batch_ has the fields that a scan has tested, for records
- * that follow each other in the scan's order. A later scan can then test these records without
- * reading the disk. A "row" is one record of the batch, in the order of the scan.
- *
- * A _cut_ is a text that separates the lower ranks from all equal or higher ranks. A batch reaches
- * from the cut `from`, just before its first row, to the cut `to`, just after its last row.
- *
- * The ranks are joined into one text, without their common prefix. `rankEnds` counts the characters
- * of that text, not the bytes of its UTF-8 in `ranks`:
- *
- * ```text
- *   user/ann, user/bo   ─▶   prefix "user/"   ranks "annbo"   rankEnds 3, 5
- * ```
- *
- * `positions` has the position of each record's version on disk. In a scan of an index, `hashes`
- * has the hash of each record's key.
+ * Packs the ranks and versions of a batch into the typed arrays of a `CachedBatch`
+ * (`../batch_cache.ts`), and reads the ranks back.
  *
  * @module
  */
@@ -29,7 +14,7 @@ import {
 } from "../field_columns.ts";
 import { firstFailing } from "../lsm/layer.ts";
 import type { KeyVersion } from "../range.ts";
-import { cutAfter, type WalkedPart } from "./scan_candidates.ts";
+import { boundaryAfter, type WalkedPart } from "./scan_candidates.ts";
 
 const ENCODER = new TextEncoder();
 
@@ -45,8 +30,9 @@ export function packed(
   { fields, revision, reverse }: Contents & { reverse: boolean },
 ): CachedBatch {
   const { length } = records, first = ranks[0]!, last = ranks.at(-1)!;
-  // The cut before a rank is the cut after that rank in the opposite direction.
-  const from = cutAfter(first, !reverse), to = cutAfter(last, reverse);
+  // The boundary before a rank is the boundary after that rank in the opposite direction.
+  const from = boundaryAfter(first, !reverse),
+    to = boundaryAfter(last, reverse);
   // The ranks are sorted, so a prefix of the first and the last rank is a prefix of all ranks.
   let shared = 0;
   while (shared < first.length && first[shared] === last[shared]) shared++;
@@ -120,15 +106,18 @@ export class BatchRanks {
       text.slice(row === 0 ? 0 : rankEnds[row - 1], rankEnds[row]);
   }
 
-  /** The number of rows that a scan passes before a cut. */
-  countBefore(cut: string): number {
+  /** The number of rows that a scan passes before a boundary. */
+  countBefore(boundary: string): number {
     const { length } = this.#batch.rankEnds;
-    return firstFailing(length, (row) => this.at(row) < cut !== this.#reverse);
+    return firstFailing(
+      length,
+      (row) => this.at(row) < boundary !== this.#reverse,
+    );
   }
 
   /** Undefined if no row has this rank. */
   rowOf(rank: string): number | undefined {
-    const row = this.countBefore(cutAfter(rank, this.#reverse)) - 1;
+    const row = this.countBefore(boundaryAfter(rank, this.#reverse)) - 1;
     return row >= 0 && this.at(row) === rank ? row : undefined;
   }
 }

@@ -7,29 +7,7 @@
  *   pages    the same keys again ─▶ their values from disk      at the pace of the client
  * ```
  *
- * For a response of any size, a node uses one `RangeReader` in this order (`respond` in
- * `service/read_queue.ts`):
- *
- * 1. It runs the steps of `select` for each range of the request, and gets a `Selection`.
- * 2. If the response isn't small and complete after the first step, the node calls `forget`, and
- *    waits for a slot for large responses. It waits again if `isSortingMany` becomes true.
- * 3. It iterates over `Selection.pages`. While it streams a large response, it counts
- *    `sortedKeyBytes` in a budget.
- *
- * Both passes see the same state. The second pass takes its keys from the first source that fits:
- *
- * - The metas that `select` has kept, so that a small read doesn't search the index twice. `forget`
- *   drops them, and so does `select` when it has used up a step. A waiting read thus keeps no
- *   metas.
- * - For a read in key order: a second scan of the range (`#scan`).
- * - For a sorted read: its sorted keys, which stay in memory, and are looked up again (`#look`).
- * - If these keys exceed `sortBytesMax`: a new sort, part by part (`#sortInParts`).
- *
- * `RangeReader.pages` leaves out the first pass, for callers that need neither count nor size.
- *
- * To sort a range of etcd's API by version, revision or value, a node reads the range once for
- * about every 200,000 keys that it returns, and more often if the keys are long. The node's other
- * large sorts wait meanwhile, and its other long reads may wait, too.
+ * Both passes see the same state.
  *
  * @module
  */
@@ -73,7 +51,15 @@ export interface Selection {
   readonly more: boolean;
   /** The sum of `sizeOf` over the entries. */
   readonly bytes: number;
-  /** Reads the entries, one page per step. A page may be empty. */
+  /**
+   * Reads the entries, one page per step. A page may be empty. It takes the keys from the first
+   * source that fits:
+   *
+   * - The metas that `select` has kept (`#selected`).
+   * - For a read in key order: a second scan of the range (`#scan`).
+   * - For a sorted read: its sorted keys, which stay in memory, and are looked up again (`#look`).
+   * - If these keys exceed `sortBytesMax`: a new sort, part by part (`#sortInParts`).
+   */
   pages(): IteratorObject<Entry[]>;
 }
 
@@ -95,7 +81,8 @@ export class RangeReader {
   #sortedKeys = 0;
   /**
    * The entries that `select` has found for each query, so that a small read needn't search the
-   * index again for its pages. Null after {@linkcode forget}.
+   * index again for its pages. Null after {@linkcode forget}, which `select` also calls when it has
+   * used up a step. A waiting read thus keeps no metas.
    */
   #selected: Map<RangeQuery, KeyVersion[]> | null = new Map();
   readonly #source: () => RangeSource;
@@ -256,8 +243,8 @@ export class RangeReader {
     // All ranges of a transaction share the memory.
     if (this.sortedKeyBytes < LIMITS.sortBytesMax) {
       const max = (query.operation.limit || Infinity) + 1;
-      const { items, isCut } = yield* this.#sortPart(query, { max });
-      if (!isCut) {
+      const { items, isPartial } = yield* this.#sortPart(query, { max });
+      if (!isPartial) {
         const keys = items.map(({ key }) => key);
         this.#sortedKeys += keys.length;
         for (const key of keys) {
@@ -272,7 +259,13 @@ export class RangeReader {
     return (max) => this.#sortInParts(query, max);
   }
 
-  /** The first `max` sorted entries. It yields no entries for the steps in which it sorts. */
+  /**
+   * The first `max` sorted entries. It yields no entries for the steps in which it sorts.
+   *
+   * To sort a range of etcd's API by version, revision or value, a node reads the range once for
+   * about every 200,000 keys that it returns, and more often if the keys are long. The node's other
+   * large sorts wait meanwhile, and its other long reads may wait, too.
+   */
   *#sortInParts(query: RangeQuery, max: number): Generator<KeyVersion[]> {
     const keysPerStep = this.#keysPerStep;
     let after: KeyVersion | undefined;
@@ -283,14 +276,14 @@ export class RangeReader {
         this.#visited += keysPerStep;
         yield [];
       }
-      const { items, isCut } = step.value;
+      const { items, isPartial } = step.value;
       after = items.at(-1);
       max -= items.length;
       while (items.length > 0) {
         this.#visited += keysPerStep;
         yield items.splice(0, keysPerStep);
       }
-      if (!isCut) return;
+      if (!isPartial) return;
     }
   }
 
@@ -308,7 +301,7 @@ export class RangeReader {
       costOf: ({ valueBytes }) =>
         1 / this.#keysPerStep +
         (sortTarget === "value" ? valueBytes / PAGE_BYTES : 0),
-      ranksOf: (metas) => this.#ranksOf(metas, query),
+      sortKeysOf: (metas) => this.#sortKeysOf(metas, query),
     });
     // As in etcd, a read without a sort order and without filters sorts only the first entries up
     // to its limit.
@@ -322,7 +315,7 @@ export class RangeReader {
     return yield* pass.finish();
   }
 
-  *#ranksOf(
+  *#sortKeysOf(
     metas: readonly KeyVersion[],
     { at, operation: { sortTarget } }: RangeQuery,
   ): Steps<Uint8Array[] | number[]> {

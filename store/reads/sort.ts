@@ -1,9 +1,8 @@
 /**
  * A stable three-way quicksort in short steps. `range_read.ts` uses it for the sort orders of
- * etcd's API. Here, an item's "rank" is what it is sorted by, such as its value. The sort needs
- * only the pivot and the ranks of one step in memory, so it can sort by values that are on disk. It
- * leaves the items beyond a limit unsorted, which makes the search for the first few linear on
- * average.
+ * etcd's API. The sort needs only the pivot and the sort keys of one step in memory, so it can sort
+ * by values that are on disk. It leaves the items beyond a limit unsorted, which makes the search
+ * for the first few linear on average.
  *
  * Of more items than fit into the memory, it keeps only the first ones. The caller gets the next
  * ones with another pass over all items.
@@ -13,8 +12,8 @@
 import { compareBytes } from "../../base/encoding/byte_order.ts";
 import type { Steps } from "../../base/resources/scheduler.ts";
 
-/** Items are sorted by numbers, by keys, or by bytes. */
-type Rank = number | string | Uint8Array;
+/** What an item is sorted by, such as its version, its key or its value. */
+type SortKey = number | string | Uint8Array;
 
 interface SortOptions<Item> {
   /** How many items to return at most. */
@@ -22,8 +21,8 @@ interface SortOptions<Item> {
   readonly isDescending: boolean;
   /** The part of a step that an item takes; 1 is a whole step. */
   readonly costOf: (item: Item) => number;
-  /** The ranks of the items of one step, in the same order. */
-  readonly ranksOf: (items: readonly Item[]) => Steps<readonly Rank[]>;
+  /** The sort keys of the items of one step, in the same order. */
+  readonly sortKeysOf: (items: readonly Item[]) => Steps<readonly SortKey[]>;
 }
 
 export interface PassOptions<Item> extends SortOptions<Item> {
@@ -32,16 +31,16 @@ export interface PassOptions<Item> extends SortOptions<Item> {
   readonly bytesMax: number;
 }
 
-/** An item with a unique key, which orders the items of equal rank. */
+/** An item with a unique key, which orders the items with equal sort keys. */
 interface Keyed {
   readonly key: string;
 }
 
-/** The first items in the order of their ranks. */
+/** The first items in the order of their sort keys. */
 export interface SortedPart<Item> {
   readonly items: Item[];
   /** True if wanted items may be missing for lack of memory. `items` is then not empty. */
-  readonly isCut: boolean;
+  readonly isPartial: boolean;
 }
 
 /** About how much memory an item takes during a sort, besides its key. */
@@ -84,8 +83,9 @@ export class SortingPass<Item extends Keyed> {
 
   *finish(): Steps<SortedPart<Item>> {
     const items = yield* sortInSteps(this.#items, this.#options);
-    const isCut = this.#last !== undefined && items.length < this.#options.max;
-    return { items, isCut };
+    const isPartial = this.#last !== undefined &&
+      items.length < this.#options.max;
+    return { items, isPartial };
   }
 
   #keep(item: Item): void {
@@ -95,16 +95,16 @@ export class SortingPass<Item extends Keyed> {
 
   /** Leaves out the items of earlier passes, and the items that a later pass must find. */
   *#withinBounds(items: readonly Item[]): Steps<readonly Item[]> {
-    const { after, ranksOf } = this.#options;
+    const { after, sortKeysOf } = this.#options;
     if (after === undefined && this.#last === undefined) return items;
     const isLater = after && (yield* this.#follows(after));
     const isTooLate = this.#last && (yield* this.#follows(this.#last));
     const stepFrom = stepping(this.#options);
     const within: Item[] = [];
     for (let at = 0; at < items.length; yield) {
-      for (const rank of yield* ranksOf(stepFrom(items, at))) {
+      for (const sortKey of yield* sortKeysOf(stepFrom(items, at))) {
         const item = items[at++]!;
-        if (isLater?.(item, rank) === false || isTooLate?.(item, rank)) {
+        if (isLater?.(item, sortKey) === false || isTooLate?.(item, sortKey)) {
           continue;
         }
         within.push(item);
@@ -114,22 +114,22 @@ export class SortingPass<Item extends Keyed> {
   }
 
   /** Returns a test of whether an item sorts after `bound`. */
-  *#follows(bound: Item): Steps<(item: Item, rank: Rank) => boolean> {
+  *#follows(bound: Item): Steps<(item: Item, sortKey: SortKey) => boolean> {
     const compare = comparison(this.#options);
-    const boundRank = (yield* this.#options.ranksOf([bound]))[0]!;
-    return ({ key }, rank) => {
-      const order = compare(rank, boundRank);
+    const boundSortKey = (yield* this.#options.sortKeysOf([bound]))[0]!;
+    return ({ key }, sortKey) => {
+      const order = compare(sortKey, boundSortKey);
       return order === 0 ? key > bound.key : order > 0;
     };
   }
 }
 
-/** Returns the first items in the order of their ranks. Equal ones keep their order. */
+/** Returns the first items in the order of their sort keys. Equal ones keep their order. */
 function* sortInSteps<Item>(
   all: readonly Item[],
   options: SortOptions<Item>,
 ): Steps<Item[]> {
-  const { max, ranksOf } = options;
+  const { max, sortKeysOf } = options;
   const compare = comparison(options);
   const stepFrom = stepping(options);
   const sorted: Item[] = [];
@@ -140,19 +140,19 @@ function* sortInSteps<Item>(
     if (isSorted || items.length < 2) {
       for (const item of items) sorted.push(item);
     } else if (stepFrom(items, 0).length === items.length) {
-      const ranks = yield* ranksOf(items);
+      const sortKeys = yield* sortKeysOf(items);
       const order = [...items.keys()]
-        .sort((a, b) => compare(ranks[a]!, ranks[b]!));
+        .sort((a, b) => compare(sortKeys[a]!, sortKeys[b]!));
       for (const at of order) sorted.push(items[at]!);
       if (parts.length > 0) yield;
     } else {
       const chosen = Math.floor(round * GOLDEN_RATIO % 1 * items.length);
-      const pivot = (yield* ranksOf([items[chosen]!]))[0]!;
+      const pivot = (yield* sortKeysOf([items[chosen]!]))[0]!;
       /** The items after the pivot, the items equal to it, and the items before it. */
       const thirds: Item[][] = [[], [], []];
       for (let at = 0; at < items.length; yield) {
-        for (const rank of yield* ranksOf(stepFrom(items, at))) {
-          thirds[1 - Math.sign(compare(rank, pivot))]!.push(items[at++]!);
+        for (const sortKey of yield* sortKeysOf(stepFrom(items, at))) {
+          thirds[1 - Math.sign(compare(sortKey, pivot))]!.push(items[at++]!);
         }
       }
       parts.push(...thirds.map((items, i) => ({ items, isSorted: i === 1 })));
@@ -164,7 +164,7 @@ function* sortInSteps<Item>(
 
 function comparison({ isDescending }: { isDescending: boolean }) {
   const sign = isDescending ? -1 : 1;
-  return (a: Rank, b: Rank): number => {
+  return (a: SortKey, b: SortKey): number => {
     if (typeof a === "object") return sign * compareBytes(a, b as Uint8Array);
     return sign * (a < b ? -1 : Number(a > b));
   };
