@@ -26,6 +26,7 @@ import {
   nameOf,
   type Value,
 } from "../calls/keys.ts";
+import { onAbort } from "../calls/signals.ts";
 import {
   EXPIRY,
   type Expiry,
@@ -91,7 +92,7 @@ export async function putMany<Name extends Key, Content>(
   /** The error of a record that isn't valid. */
   let invalid: { cause: unknown; record: unknown } | undefined;
   try {
-    for await (const record of records) {
+    for await (const record of untilAborted(records, limits.signal)) {
       let put;
       try {
         put = await putOf(record, stored);
@@ -112,6 +113,30 @@ export async function putMany<Name extends Key, Content>(
   const isKey = typeof key === "string" || isBytes(key);
   const name = isKey ? nameOf(key) : undefined;
   throw load.failure(cause, { position: stored, name });
+}
+
+/** Lets a signal end the wait for the next record, which may never come from a stalled stream. */
+function untilAborted<Item>(
+  records: Iterable<Item> | AsyncIterable<Item>,
+  signal: AbortSignal | undefined,
+): Iterable<Item> | AsyncIterable<Item> {
+  if (!signal || !(Symbol.asyncIterator in records)) return records;
+  const source = records[Symbol.asyncIterator]();
+  const step = async () => await source.next();
+  const end = async (): Promise<IteratorResult<Item>> =>
+    await source.return?.() ?? { done: true, value: undefined };
+  const next = () =>
+    new Promise<IteratorResult<Item>>((resolve, reject) => {
+      const abort = () => {
+        // A generator ends only after its pending step, so nothing waits for that end.
+        end().catch(() => {});
+        reject(signal.reason);
+      };
+      if (signal.aborted) return abort();
+      const stop = onAbort(signal, abort);
+      step().then(resolve, reject).finally(stop);
+    });
+  return { [Symbol.asyncIterator]: () => ({ next, return: end }) };
 }
 
 function checkRecords(records: unknown): void {

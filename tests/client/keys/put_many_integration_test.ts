@@ -110,6 +110,26 @@ async function failures(kv: Client) {
   );
   assert(stored! > 0 && stored! <= await kv.count({ prefix: "e/" }));
   assertEquals(endless.next().done, true);
+
+  // An abort doesn't wait for a source that has stalled, but ends it once it goes on.
+  const stall = new AbortController();
+  const [resumed, ended] = [0, 1].map(() => Promise.withResolvers<void>());
+  async function* stalling() {
+    try {
+      yield* numbered(3, String);
+      stall.abort();
+      await resumed!.promise;
+      yield* numbered(Infinity, String);
+    } finally {
+      ended!.resolve();
+    }
+  }
+  const reason = await assertRejects(() =>
+    kv.prefix("f/").putMany(stalling(), { signal: stall.signal })
+  );
+  assertEquals(reason, stall.signal.reason);
+  resumed!.resolve();
+  await ended!.promise;
 }
 
 async function collections(kv: Client) {
