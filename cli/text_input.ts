@@ -17,6 +17,14 @@ import { CommandError } from "./exit.ts";
  */
 export const LINE_CHARACTERS_MAX = 6 * LIMITS.commandBytesMax + 64 * KIB;
 
+/** The encodings by their byte order marks, with one character for each byte. */
+const MARKS = [
+  ["\xef\xbb\xbf", "utf-8"],
+  ["\xff\xfe", "utf-16le"],
+  ["\xfe\xff", "utf-16be"],
+] as const;
+const MARK_BYTES_MAX = 3;
+
 /** A mistake in one line of a file. {@linkcode inFile} adds the name of the file. */
 export class LineError extends CommandError {
   /** A file starts with line 1. */
@@ -96,8 +104,25 @@ export async function* readText(
     line += countLineEnds(piece);
     return piece;
   };
-  for await (const chunk of chunks) yield decode(chunk);
+  let head = "";
+  for await (const chunk of chunks) {
+    if (encoding !== undefined && head.length < MARK_BYTES_MAX) {
+      head += String.fromCharCode(...chunk.subarray(0, MARK_BYTES_MAX));
+      checkMark(head, strict.encoding);
+    }
+    yield decode(chunk);
+  }
   yield decode();
+}
+
+/** Most encodings accept any bytes, so a wrong name would garble all letters without an error. */
+function checkMark(head: string, encoding: string): void {
+  const [, marked] = MARKS.find(([mark]) => head.startsWith(mark)) ?? [];
+  if (marked === undefined || marked === encoding) return;
+  throw new LineError(
+    1,
+    `not ${encoding.toUpperCase()} text, because it begins with the byte order mark of ${marked.toUpperCase()}. Pass --encoding ${marked}`,
+  );
 }
 
 function notTextCause(encoding: string | undefined): string {

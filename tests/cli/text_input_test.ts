@@ -62,6 +62,16 @@ Deno.test("text_input: a named encoding is read in any chunks, and a refusal nam
     for (
       const [bytes, encoding, message] of [
         [western, "utf-8", /^2: not UTF-8 .*--encoding windows-1252/],
+        [
+          Buffer.from("\ufeffä"),
+          "windows-1252",
+          /^1: .*Pass --encoding utf-8$/,
+        ],
+        [
+          Buffer.from(marked).swap16(),
+          "utf-16le",
+          /^1: .*Pass --encoding utf-16be$/,
+        ],
         [utf16, "windows-1252", /^1: not WINDOWS-1252 .*--encoding utf-16le/],
       ] as const
     ) {
