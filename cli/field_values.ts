@@ -23,6 +23,8 @@ export type Fields = ReadonlyMap<string, string>;
 
 /** {@linkcode jsonAt} is recursive, so it passes at most this many arrays. */
 const ARRAY_DEPTH_MAX = 100;
+/** A misspelled name is compared with at most this many names of the records. */
+const KNOWN_NAMES_MAX = 1000;
 
 /** Null if the value isn't a JSON object. */
 export function fieldsOfEntry({ value }: Entry): Fields | null {
@@ -83,15 +85,20 @@ export async function checkFields(
   );
   let missing = [...distinct.values()].filter((_, at) => !found[at]);
   if (missing.length === 0) return;
-  let last: Fields | null = null;
+  let hasRecords = false;
+  const known = new Set<string>();
   for await (const entry of listStored(client, all)) {
-    last = fieldsOfEntry(entry);
-    missing = missing.filter((path) => jsonAt(last, path) === undefined);
+    const fields = fieldsOfEntry(entry);
+    missing = missing.filter((path) => jsonAt(fields, path) === undefined);
     if (missing.length === 0) return;
+    hasRecords ||= fields !== null;
+    for (const name of fields?.keys() ?? []) {
+      if (known.size < KNOWN_NAMES_MAX) known.add(name);
+    }
   }
-  if (last === null) return;
+  if (!hasRecords) return;
   const meant = missing.flatMap(([first, ...rest]) => {
-    const name = closestName(first!, [...last.keys()]) ?? first!;
+    const name = closestName(first!, [...known]) ?? first!;
     return name === first ? [] : describeNames([name, ...rest]);
   });
   throw new CommandError(
