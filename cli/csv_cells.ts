@@ -11,11 +11,14 @@
 /** The column with the ends of the keys. It isn't a field, so an import doesn't store it. */
 export const KEY_COLUMN = "__key__";
 
+/** Stands for null in a column whose empty cells are missing fields. */
+export const NULL_WORD = "null";
+
 const GUARD = "' ";
 /** A text that looks guarded needs another guard, so that the import removes only that guard. */
 const NEEDS_GUARD = /^(?:' )*\s*[=+\-@]/;
-/** Without quotes, an empty text is null, and a reader may trim or split the other texts. */
-const NEEDS_QUOTES = /^$|^\s|\s$|[",;|\t\r\n]/;
+/** Without quotes, a reader may take these texts for null, or trim or split them. */
+const NEEDS_QUOTES = /^$|^null$|^\s|\s$|[",;|\t\r\n]/;
 
 export function cellOfText(text: string): string {
   return quotedCell(NEEDS_GUARD.test(text) ? GUARD + text : text);

@@ -5,6 +5,9 @@
  * must be told. If its values have several types, each cell is JSON. Only the last record shows
  * that, so the records are read twice, which needs no memory for them.
  *
+ * An empty cell is null, or in a column of `--optional`, a missing field. A column that has both
+ * needs a word for null.
+ *
  * @module
  */
 
@@ -13,7 +16,7 @@ import { bytesField, type Entry } from "../client/calls/result.ts";
 import { namesOf } from "../proto/formats/field_path.ts";
 import { dateText } from "../proto/formats/index_text.ts";
 import { unwrap } from "../proto/formats/json_wrappers.ts";
-import { cellOfText, KEY_COLUMN, quotedCell } from "./csv_cells.ts";
+import { cellOfText, KEY_COLUMN, NULL_WORD, quotedCell } from "./csv_cells.ts";
 import { shownKey } from "./denokv_text.ts";
 import { CommandError } from "./exit.ts";
 import { type Fields, fieldsOfEntry, jsonAt } from "./field_values.ts";
@@ -25,8 +28,17 @@ export const TABLE_DETAILS =
 
 /** Besides `text`, these are the names of the flags with which `dkv import` reads a column. */
 type ColumnType = "text" | "number" | "boolean" | "date" | "parse";
-/** The columns in their order. The type is null for a column without values. */
-type Columns = Map<string, ColumnType | null>;
+interface Column {
+  /** Null for a column without values. */
+  type: ColumnType | null;
+  hasNull: boolean;
+  /** True if a record lacks the field. */
+  isOptional: boolean;
+}
+/** The columns in their order. */
+type Columns = Map<string, Column>;
+/** The JSON of a record's cells, by their columns; undefined for a missing field. */
+type Row = ReadonlyMap<string, string | undefined>;
 
 /** As many as a spreadsheet has. */
 const COLUMNS_MAX = 16_384;
@@ -84,14 +96,18 @@ export async function printCsv(
       ? out.line(escaped(cells.join()))
       : out.write(encoder.encode(`${cells.join()}\n`));
   const columns: Columns = new Map(
-    (table.fields ?? [KEY_COLUMN]).map((name) => [name, null]),
+    (table.fields ?? [KEY_COLUMN]).map((name) => [name, newColumn(false)]),
   );
-  for await (const entry of table.entries) widen(columns, rowOf(entry, table));
+  let isFirst = true;
+  for await (const entry of table.entries) {
+    widen(columns, { row: rowOf(entry, table), isFirst });
+    isFirst = false;
+  }
   await print([...columns.keys()].map(cellOfText));
   let count = 0;
   for await (const entry of table.entries) {
     const row = rowOf(entry, table);
-    if (widen(columns, row)) {
+    if (widen(columns, { row, isFirst: false })) {
       throw new CommandError(
         `${
           shownKey(entry.keyBytes)
@@ -99,7 +115,7 @@ export async function printCsv(
       );
     }
     await print(
-      Array.from(columns, ([name, type]) => cellOf(row.get(name), type)),
+      Array.from(columns, ([name, column]) => cellOf(row.get(name), column)),
     );
     count++;
   }
@@ -116,14 +132,13 @@ function recordOf(entry: Entry): Fields {
   );
 }
 
-/** The JSON of a record's cells, by their columns. */
-function rowOf(entry: Entry, { fields, prefix = "" }: Table): Fields {
+function rowOf(entry: Entry, { fields, prefix = "" }: Table): Row {
   const record = recordOf(entry);
   const keyJson = () => JSON.stringify(keyCellOf(entry, prefix));
   if (fields !== undefined) {
     return new Map(fields.map((path) => [
       path,
-      path === KEY_COLUMN ? keyJson() : jsonAt(record, namesOf(path)) ?? "null",
+      path === KEY_COLUMN ? keyJson() : jsonAt(record, namesOf(path)),
     ]));
   }
   for (const name of record.keys()) {
@@ -152,14 +167,30 @@ function keyCellOf({ keyBytes }: Entry, prefix: string): string {
   );
 }
 
+function newColumn(isOptional: boolean): Column {
+  return { type: null, hasNull: false, isOptional };
+}
+
 /** Makes the columns fit a row. Returns true if that has changed them. */
-function widen(columns: Columns, row: Fields): boolean {
+function widen(
+  columns: Columns,
+  { row, isFirst }: { row: Row; isFirst: boolean },
+): boolean {
+  for (const name of row.keys()) {
+    if (!columns.has(name)) columns.set(name, newColumn(!isFirst));
+  }
   let hasChanged = false;
-  for (const [name, json] of row) {
-    const old = columns.get(name), own = typeOf(json) ?? old ?? null;
-    const type = !old || old === own ? own : "parse";
-    hasChanged ||= type !== old;
-    columns.set(name, type);
+  for (const [name, column] of columns) {
+    const json = row.get(name), old = column.type;
+    if (json === undefined || json === "null") {
+      const trait = json === undefined ? "isOptional" : "hasNull";
+      hasChanged ||= !column[trait];
+      column[trait] = true;
+    } else {
+      const own = typeOf(json);
+      column.type = old === null || old === own ? own : "parse";
+      hasChanged ||= column.type !== old;
+    }
   }
   if (columns.size <= COLUMNS_MAX) return hasChanged;
   throw new CommandError(
@@ -167,9 +198,8 @@ function widen(columns: Columns, row: Fields): boolean {
   );
 }
 
-function typeOf(json: string): ColumnType | null {
+function typeOf(json: string): ColumnType {
   const value: unknown = JSON.parse(json);
-  if (value === null) return null;
   if (typeof value === "boolean") return "boolean";
   if (Number.isFinite(value)) return "number";
   if (unwrap(value) instanceof Date) return "date";
@@ -179,8 +209,12 @@ function typeOf(json: string): ColumnType | null {
   return isText ? "text" : "parse";
 }
 
-function cellOf(json: string | undefined, type: ColumnType | null): string {
-  if (json === undefined || json === "null") return "";
+function cellOf(
+  json: string | undefined,
+  { type, isOptional }: Column,
+): string {
+  if (json === undefined) return "";
+  if (json === "null") return isOptional ? NULL_WORD : "";
   if (type === "text") return cellOfText(JSON.parse(json));
   if (type === "date") {
     return cellOfText(dateText(unwrap(JSON.parse(json)) as Date));
@@ -196,21 +230,25 @@ function withoutLayout(json: string): string {
 /** The options of `dkv import` that give the cells their types again. */
 function flagsOf(columns: Columns): string {
   const names = [...columns.keys()], isPlain = /^\w[\w.-]*$/;
-  const types = (["number", "boolean", "date", "parse"] as const).flatMap(
-    (type) => {
-      const own = names.filter((name) => columns.get(name) === type);
-      const plain = own.filter((name) => isPlain.test(name));
-      return [
-        ...plain.length > 0 ? [`--${type} ${plain.join()}`] : [],
-        ...own.filter((name) => !isPlain.test(name))
-          .map((name) => shellWord(`--${type}=${name}`)),
-      ];
-    },
-  );
+  const naming = (flag: string, test: (column: Column) => boolean) => {
+    const own = names.filter((name) => test(columns.get(name)!));
+    const plain = own.filter((name) => isPlain.test(name));
+    return [
+      ...plain.length > 0 ? [`--${flag} ${plain.join()}`] : [],
+      ...own.filter((name) => !isPlain.test(name))
+        .map((name) => shellWord(`--${flag}=${name}`)),
+    ];
+  };
+  const hasWord = columns.values()
+    .some(({ isOptional, hasNull }) => isOptional && hasNull);
   return [
     "--csv",
     ...columns.has(KEY_COLUMN) ? [`--key ${KEY_COLUMN}`] : [],
     ...names.every((name) => isPlain.test(name)) ? [] : ["--delimiter comma"],
-    ...types,
+    ...["number", "boolean", "date", "parse"].flatMap((flag) =>
+      naming(flag, ({ type }) => type === flag)
+    ),
+    ...naming("optional", ({ isOptional }) => isOptional),
+    ...hasWord ? [`--null ${NULL_WORD}`] : [],
   ].join(" ");
 }

@@ -58,7 +58,9 @@ const PLAIN_NAME = /^[\p{L}\p{N}_.-]+$/u;
  * The names of the columns, from the cells of the header. A column without a name gets the empty
  * string, except the first, which gets {@linkcode ROW_NAME}.
  */
-export function namesOf(cells: readonly (string | null)[]): string[] {
+export function namesOf(
+  cells: readonly (string | null | undefined)[],
+): string[] {
   return cells.map((cell, at) =>
     withoutGuard(cell ?? "") ||
     (at === 0 && !cells.includes(ROW_NAME) ? ROW_NAME : "")

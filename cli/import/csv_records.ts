@@ -15,7 +15,7 @@ import {
   ROW_NAME,
   TITLE_ADVICE,
 } from "./csv_dialect.ts";
-import { readRows, type Row, type RowOptions } from "./csv_rows.ts";
+import { type Cell, readRows, type Row, type RowOptions } from "./csv_rows.ts";
 import { nestedObject } from "./field_paths.ts";
 import {
   type Format,
@@ -27,10 +27,14 @@ import {
 import {
   type Converter,
   convertersOf,
+  namesIn,
   type TypeOptions,
 } from "./typed_values.ts";
 
-export type CsvOptions = KeyRule & RowOptions & TypeOptions;
+export interface CsvOptions extends KeyRule, RowOptions, TypeOptions {
+  /** The columns in which an empty cell is a missing field. Elsewhere it is null, as in psql. */
+  readonly optional?: readonly string[];
+}
 
 /**
  * The records are yielded as soon as they have this size. Each record repeats the names of the
@@ -42,6 +46,7 @@ const BATCH_BYTES = MIB;
  * it, because JSON writes this character as an escape.
  */
 const MARK = "\0";
+const TEMPLATES_MAX = 64;
 const TOTALS = /^(grand )?(totals?|sum):?$/i;
 
 /**
@@ -97,15 +102,18 @@ class Table {
   readonly #converters: readonly (Converter | undefined)[];
   /** The positions of the columns without a name. */
   readonly #unnamed: readonly number[];
+  /** The positions of the columns of `--optional`. */
+  readonly #optional: readonly number[];
   /** The position of the column of the key; -1 if the rows are numbered. */
   readonly #keyAt: number;
-  readonly #template: Template;
   /**
-   * A first column without a name becomes the field {@linkcode ROW_NAME}. This template leaves that
-   * field out, for a row whose first cell is empty, as in a spreadsheet whose table begins in the
+   * True if the first column has no name, and so becomes the field {@linkcode ROW_NAME}. A row
+   * whose first cell is empty lacks that field, as in a spreadsheet whose table begins in the
    * second column.
    */
-  readonly #templateWithoutRowName: Template | undefined;
+  readonly #hasRowNames: boolean;
+  /** By the positions of the columns that they leave out. */
+  readonly #templates = new Map<string, Template>();
 
   constructor(
     { cells }: Row,
@@ -130,10 +138,15 @@ class Table {
     // mean 1234, so a column of numbers refuses such a cell unless `--decimal` is given.
     const mayHaveThousands = !dialect.delimiter.includes(",");
     const converters = convertersOf(options, { names: seen, mayHaveThousands });
-    for (const [name, { type }] of converters) {
+    const optional = namesIn(options.optional ?? [], seen);
+    const named = [
+      ...Array.from(converters, ([name, { type }]) => [name, type] as const),
+      ...optional.map((name) => [name, "optional"] as const),
+    ];
+    for (const [name, flag] of named) {
       if (seen.has(name)) continue;
       throw new CommandError(
-        `the header has no column ${name}, which --${type} names. ${TITLE_ADVICE}`,
+        `the header has no column ${name}, which --${flag} names. ${TITLE_ADVICE}`,
       );
     }
     this.#rule = options;
@@ -141,22 +154,24 @@ class Table {
     this.#converters = names.map((name) => converters.get(name));
     this.#unnamed = names.flatMap((name, at) => name === "" ? [at] : []);
     this.#keyAt = options.key === undefined ? -1 : names.indexOf(options.key);
-    this.#template = templateOf(names);
-    if (!cells[0] && names[0] === ROW_NAME) {
-      this.#templateWithoutRowName = templateOf(names.with(0, ""));
-    }
+    this.#optional = optional.map((name) => names.indexOf(name));
+    this.#hasRowNames = !cells[0] && names[0] === ROW_NAME;
+    // Names that collide are a mistake of the header, not of a row.
+    this.#templateWithout([]);
   }
 
   /** @param number The position of the row among the records, from 1. */
   recordOf({ line, cells }: Row, number: number): ImportedRecord {
     this.#checkShape(cells);
-    const template = (!cells[0]?.trim() && this.#templateWithoutRowName) ||
-      this.#template;
+    // Only a column of texts tells `""` from an empty cell.
+    const missing = this.#optional.filter((at) =>
+      cells[at] === undefined ||
+      (this.#converters[at] && cells[at]?.trim() === "")
+    );
+    if (this.#hasRowNames && !cells[0]?.trim()) missing.push(0);
     let json = "";
-    for (const part of template) {
-      json += typeof part === "string"
-        ? part
-        : this.#jsonOf(cells[part]!, part);
+    for (const part of this.#templateWithout(missing)) {
+      json += typeof part === "string" ? part : this.#jsonOf(cells[part], part);
     }
     const id = this.#keyAt < 0
       ? `${number}`
@@ -169,15 +184,27 @@ class Table {
     return { line, key, value: utf8Of(json, "the row") };
   }
 
+  #templateWithout(columns: readonly number[]): Template {
+    const id = columns.join();
+    let template = this.#templates.get(id);
+    if (template === undefined) {
+      const names = [...this.#names];
+      for (const at of columns) names[at] = "";
+      if (this.#templates.size >= TEMPLATES_MAX) this.#templates.clear();
+      this.#templates.set(id, template = templateOf(names));
+    }
+    return template;
+  }
+
   #checkShape(cells: Row["cells"]): void {
     const { length } = this.#names;
     if (cells.length !== length) {
       const advice = cells.length > length
-        ? `. A cell needs double quotes if it contains the delimiter, for example as a decimal comma. ${TITLE_ADVICE}`
+        ? ". A cell needs double quotes if it contains the delimiter, for example as a decimal comma"
         : ". If rows leave out their last empty cells, add their delimiters. If notes are below the table, pass --last-line N";
       const count = counted(cells.length, "cell");
       throw new CommandError(
-        `the row has ${count}, but the header has ${length}${advice}`,
+        `the row has ${count}, but the header has ${length}${advice}. ${TITLE_ADVICE}`,
       );
     }
     if (this.#header.every((name, at) => name === cells[at])) {
@@ -190,16 +217,16 @@ class Table {
     );
   }
 
-  #jsonOf(cell: string | null, at: number): string {
-    if (cell === null) return "null";
+  #jsonOf(cell: Cell, at: number): string {
+    if (typeof cell !== "string") return "null";
     const text = withoutGuard(cell);
     return this.#converters[at]?.jsonOf(text) ?? JSON.stringify(text);
   }
 }
 
 /**
- * The JSON of a record, as texts and the positions of the cells between them. It is made once from
- * the header, so that a row only has to fill in its cells.
+ * The JSON of a record, as texts and the positions of the cells between them. It is made from the
+ * header, so that a row only has to fill in its cells.
  */
 type Template = readonly (string | number)[];
 

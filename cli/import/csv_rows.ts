@@ -17,15 +17,17 @@ import {
   withoutTitle,
 } from "./csv_dialect.ts";
 
+/** Undefined for an empty cell without quotes, and null for a word of `--null`. */
+export type Cell = string | null | undefined;
+
 export interface Row {
   /** The line in which the row begins. */
   readonly line: number;
-  /** Null for an empty cell without quotes, which is how psql writes NULL. */
-  readonly cells: readonly (string | null)[];
+  readonly cells: readonly Cell[];
 }
 
 export interface RowOptions extends CsvForm {
-  /** Further texts that mean null in a cell without quotes, such as R's `NA`. */
+  /** Texts that mean null in a cell without quotes, such as R's `NA`. */
   readonly null?: readonly string[];
   /** The import ignores the rows that begin after this line. */
   readonly "last-line"?: number | undefined;
@@ -137,7 +139,7 @@ class RowParser {
     return this.#line > this.#lastLine;
   }
 
-  #cellOf(text: string, { quoting, index }: InfoField): string | null {
+  #cellOf(text: string, { quoting, index }: InfoField): Cell {
     if (index >= CELLS_MAX) {
       throw new CommandError(`the row has more than ${CELLS_MAX} cells`);
     }
@@ -147,9 +149,8 @@ class RowParser {
     }
     this.#isCellWritten = quoting || text.trim() !== "";
     if (quoting) return text;
-    const isNull = text === "" ||
-      (this.#columns > 0 && this.#nulls.includes(text));
-    return isNull ? null : text;
+    if (text === "") return undefined;
+    return this.#columns > 0 && this.#nulls.includes(text) ? null : text;
   }
 
   #take(cells: Row["cells"]): void {

@@ -38,6 +38,7 @@ export const READING_FLAGS = {
     "point",
     "comma",
   ]),
+  unit: repeated("TEXT", "a currency or unit beside numbers, such as EUR"),
   "date-order": choice(
     "ORDER",
     "dmy, mdy or ymd, for days such as 04/03/2026",
@@ -64,6 +65,7 @@ export const READING_FLAGS = {
     min: 1,
   }),
   "last-line": number("CSV: the table ends in line N, above notes", { min: 1 }),
+  optional: repeated("A,B", "CSV: an empty cell leaves these fields out"),
   unquoted: toggle("CSV: double quotes are ordinary characters"),
   "relax-quotes": toggle("CSV: a cell without quotes may contain one"),
   partial: toggle("allow an --old-prefix that doesn't end in / or :"),

@@ -130,6 +130,7 @@ function formatOf(cli: ImportInvocation): Format {
     "array",
     ...FIELD_TYPES,
     "decimal",
+    "unit",
     "null",
     ...OF_DATES,
   ] as const;
@@ -137,6 +138,7 @@ function formatOf(cli: ImportInvocation): Format {
     "delimiter",
     "header-line",
     "last-line",
+    "optional",
     "unquoted",
     "relax-quotes",
   ] as const;

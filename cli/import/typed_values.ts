@@ -20,7 +20,7 @@ type FieldType = (typeof FIELD_TYPES)[number];
 export interface TypeOptions
   extends
     Partial<Record<FieldType, readonly string[]>>,
-    Pick<NumberStyle, "decimal">,
+    Pick<NumberStyle, "decimal" | "unit">,
     DateStyle {
   /** Texts that mean null, such as R's `NA`. */
   readonly null?: readonly string[];
@@ -44,7 +44,11 @@ const READERS: Record<FieldType, {
   read(text: string, style: NumberStyle & DateStyle): string | null | undefined;
   form: string;
 }> = {
-  number: { read: numberJson, form: "a plain number, without a unit" },
+  number: {
+    read: numberJson,
+    form:
+      "a plain number. If it has a currency or another unit, name that, as in --unit '$' or --unit EUR",
+  },
   boolean: {
     read: (text) => BOOLEANS.get(text.toLowerCase()),
     form: "true or false, t or f, yes or no, 1 or 0",
@@ -62,8 +66,7 @@ const READERS: Record<FieldType, {
 /**
  * The converter of each field that an option names.
  *
- * @param file `names` has the file's known fields. An option that equals one of them is one name,
- *   even if it has a comma.
+ * @param file `names` has the file's known fields.
  * @throws {CommandError} if two options name one field.
  */
 export function convertersOf(
@@ -76,10 +79,7 @@ export function convertersOf(
   const style = { ...options, mayHaveThousands };
   const converters = new Map<string, Converter>();
   for (const type of FIELD_TYPES) {
-    const named = (options[type] ?? []).flatMap((list) =>
-      names.has(list) ? [list] : list.split(",").map((name) => name.trim())
-    );
-    for (const name of named) {
+    for (const name of namesIn(options[type] ?? [], names)) {
       const other = converters.get(name)?.type ?? type;
       if (other !== type) {
         throw new CommandError(`both --${other} and --${type} name ${name}`);
@@ -98,6 +98,16 @@ export function convertersOf(
     }
   }
   return converters;
+}
+
+/** Splits the values of an option at their commas, except a value that is a known field. */
+export function namesIn(
+  lists: readonly string[],
+  known: Pick<ReadonlySet<string>, "has">,
+): string[] {
+  return lists.flatMap((list) =>
+    known.has(list) ? [list] : list.split(",").map((name) => name.trim())
+  );
 }
 
 /** @throws {CommandError} whose message follows the name of the field. */

@@ -28,9 +28,9 @@ export interface DateStyle {
 const DAY_MS = 86_400_000;
 /** Three parts with separators, or six or eight digits. A time may follow. */
 const DAY =
-  /^(?:(\d{1,4}|[a-z]{3,9})(?:[./-] ?| )(\d\d?|[a-z]{3,9})(?:[./,-] ?| )(\d{1,4})\.?|(\d{6}|\d{8}))(?:(?:T|,? )(.+))?$/i;
+  /^(?:(\d{1,4}|[a-z]{3,9})(?:[./-] ?| )(\d\d?|[a-z]{3,9})(?:[./,-] ?| )(\d{1,4})\.?|(\d{6}|\d{8}))(?:(?:T|,? {1,2})(.+))?$/i;
 const TIME =
-  /^(\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?)(?:\s?([ap])m)?(?: ?(Z|UTC|[+-]\d\d(?::?\d\d)?))?$/i;
+  /^(\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?)(?:\s?([ap])m)?(?: ?(Z|UTC|GMT|[+-]\d\d(?::?\d\d)?))?$/i;
 const MONTHS =
   "january february march april may june july august september october november december"
     .split(" ");
@@ -109,7 +109,7 @@ function isoTimeOf(text: string): string | null {
   const [, digits, rest, half, zone = ""] = TIME.exec(text) ?? [];
   if (digits === undefined || (half && Number(digits) > 12)) return null;
   const hour = half ? Number(digits) % 12 + (/p/i.test(half) ? 12 : 0) : digits;
-  return `${hour}`.padStart(2, "0") + rest + zone.replace(/UTC/i, "Z");
+  return `${hour}`.padStart(2, "0") + rest + zone.replace(/UTC|GMT/i, "Z");
 }
 
 /**

@@ -147,7 +147,7 @@ Deno.test("csv_records: a table of another shape is refused", () =>
     ["id,v\n1,a\nid,v\n2,b", /^3: the row repeats the header/],
     [
       "id,v\n1,a\n\n(1 row)",
-      /^4: the row has 1 cell, but the header has 2\..*--last-line/,
+      /^4: the row has 1 cell, but the header has 2\..*--last-line.*--header-line/,
     ],
     [
       "id,v\n1,2\nTotal,2\n",
@@ -175,6 +175,28 @@ Deno.test("csv_records: relaxed quotes don't join rows", () =>
 Deno.test("csv_records: a word for null counts in a typed column, even with quotes", async () => {
   const options = { number: ["v"], null: ["n/a"] };
   assertEquals(await converted(options, ['"n/a"', '"1"']), ["null", "1"]);
+});
+
+Deno.test("csv_records: a refused amount names the option for its unit", async () => {
+  await assertRefused(csv({ number: ["v"] }), [[
+    "id,v\n1,$5",
+    /^2: v .*--unit '\$'/,
+  ]]);
+  assertEquals(await converted({ number: ["v"], unit: ["$"] }, ["$5"]), ["5"]);
+});
+
+Deno.test("csv_records: an empty cell leaves an optional field out", async () => {
+  const format = csv({ optional: ["a,p.b"], null: ["NA"] });
+  assertEquals(await recordsOf(format, 'id,a,p.b,c\n1,,,\n2,"",NA,'), [
+    '2 u/1 {"id":"1","c":null}',
+    '3 u/2 {"id":"2","a":"","p":{"b":null},"c":null}',
+  ]);
+  const typed = csv({ optional: ["a"], number: ["a"] });
+  assertEquals(await recordsOf(typed, 'id,a\n1,""'), ['2 u/1 {"id":"1"}']);
+  await assertRefused(format, [[
+    "id,a\n",
+    /no column p.b, which --optional names/,
+  ]]);
 });
 
 Deno.test("csv_records: a table arrives as psql has written it", async () => {

@@ -36,6 +36,7 @@ Deno.test("written_dates: a form with one reading needs no option", () => {
     ["04-MAR-2026", { "date-order": "mdy" }],
     ["March 4, 2026", {}],
     ["04.03.2026 01:00 +01:00", DMY],
+    ["04.03.2026  00:00:00 GMT", DMY],
     ["20260304", { "date-order": "ymd" }],
     ["04032026", DMY],
     ["04.03.26", { ...DMY, "first-year": 1927 }],

@@ -37,6 +37,25 @@ Deno.test("written_numbers: a minus may follow, or be parentheses", () => {
   assertEquals(read("(1,249.50)", "point"), "-1249.50");
 });
 
+Deno.test("written_numbers: a named unit may stand on either side of the number and its sign", () => {
+  const unit = ["$", "US$", "kr.", "EUR"];
+  const amount = (text: string) =>
+    numberJson(text, { decimal: "point", unit, mayHaveThousands: true });
+  const texts = [
+    "-$1,200",
+    "$-1200",
+    "($1200)",
+    "$ (1200)",
+    "- US$1200",
+    "kr. 1200-",
+    "–1\u2009200 EUR",
+  ];
+  for (const text of texts) assertEquals(amount(text), "-1200", text);
+  for (const text of ["£5", "5$50", "EUR.500", "$", "$5 EUR", "-$-5", "5 CR"]) {
+    assertEquals(amount(text), null, text);
+  }
+});
+
 Deno.test("written_numbers: a separator stands only between groups of digits", () => {
   for (const text of ["1,2,3", "1 23", "1.234 567,8", "--1", "(-1)", "-"]) {
     assertEquals([read(text, "point"), read(text, "comma")], [null, null]);
