@@ -85,6 +85,8 @@ async function misspelledFields(dkv: CommandLine) {
   // One record suffices, even if it has null and doesn't match. No records show no mistake.
   await dkv.prints('put order/9 {"shop":"b","paidAt":null}');
   await dkv.prints("count order/ --filter shop=a --filter paidAt=null", "2\n");
+  // The suggestion needn't be a field of the last record.
+  await dkv.exits("count order/ --of amuont", 4, /Did you mean "amount"/);
   await dkv.prints("count none/ --filter paidAt=null", "0\n");
 }
 
