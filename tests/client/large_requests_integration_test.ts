@@ -168,7 +168,7 @@ clientSteps("large requests", {
     const calls = {
       keyBytesMax: () => kv.put(text("keyBytesMax"), ""),
       "commandBytesMax, in a count": () =>
-        kv.count({ prefix: text("commandBytesMax") }),
+        kv.count({ prefix: text("commandBytesMax"), partial: true }),
       valueBytesMax: () => kv.put("a", text("valueBytesMax")),
       transactionOperationsMax: () =>
         kv.transaction((tx) => {

@@ -84,7 +84,7 @@ clusterTest("key limit: every API has it", ONE_NODE, async (cluster) => {
   Deno.writeTextFileSync(file, `{"key":"${LONG}","value":""}\n`);
   const { err } = await new CommandLine(cluster).run(`import '${file}'`);
   assertMatch(err, /keyBytesMax/);
-  assertEquals(await kv.count({ prefix: "k" }), 1);
+  assertEquals(await kv.count({ prefix: "k", partial: true }), 1);
 });
 
 clusterTest(
