@@ -45,7 +45,7 @@ export const NODE_VARIABLES: Readonly<Record<string, string>> = {
  *   optimizer, Maglev, ten times sooner, and its best optimizer, TurboFan, three times sooner. A
  *   single call runs about a thousand small functions once each, and V8 counts for each function by
  *   itself. So a node with few requests would otherwise stay slow for minutes. The price is more
- *   CPU time in a node's first seconds.
+ *   CPU time in a node's first seconds, of which the compilers take half.
  * - `concurrent-*-max-threads` gives each optimizer one thread. With more, the compilers of new
  *   nodes take all cores of a small machine, and calls wait for tens of milliseconds. Less inlining
  *   would shorten the compilations, too, but makes warm nodes no faster, and some bulk work slower.

@@ -13,6 +13,9 @@
  * iteration of the event loop. The messages reach the sockets in between, so the other nodes work
  * while this node syncs.
  *
+ * With one call at a time, most of a leader's time goes to Deno, V8 and the kernel. So saving a
+ * wake-up gains more than saving instructions.
+ *
  * @module
  */
 
