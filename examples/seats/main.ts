@@ -11,11 +11,7 @@ const seats = kv.prefix("seats/");
 
 /** Reserves a seat. Only one visitor succeeds, because the seat must still be free. */
 async function reserve(seat: string, visitor: string): Promise<boolean> {
-  const { ok } = await seats.atomic()
-    .check(seat, null)
-    .put(seat, visitor)
-    .commit();
-  return ok;
+  return await seats.putIfAbsent(seat, visitor);
 }
 
 /** Sends the reservations to a browser: the current ones first, then every change. */

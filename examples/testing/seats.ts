@@ -8,9 +8,5 @@ export async function reserve(
   seat: string,
   visitor: string,
 ): Promise<boolean> {
-  const { ok } = await kv.atomic()
-    .check(`seats/${seat}`, null)
-    .put(`seats/${seat}`, visitor)
-    .commit();
-  return ok;
+  return await kv.putIfAbsent(`seats/${seat}`, visitor);
 }
