@@ -3,9 +3,6 @@
  * their entries in secondary indexes, the digest, and the events for watchers. Operations and
  * expiry change keys only through this module.
  *
- * A variable `record` here is a key's newest version in the key index, and not a JSON record. Its
- * `version` is 0 if the key was deleted.
- *
  * @module
  */
 
@@ -53,7 +50,7 @@ export interface DeleteOptions extends Pick<RecordEntries, "oldParsed"> {
 
 /** What {@linkcode Keys} needs from the store. */
 export interface KeysNeeds {
-  readonly mvcc: Pick<Mvcc, "record" | "find" | "existing" | "change">;
+  readonly mvcc: Pick<Mvcc, "newest" | "find" | "existing" | "change">;
   readonly expired: Pick<ExpiredKeys, "wouldEndEarly">;
   readonly leases: Pick<Leases, "checkPut" | "bind">;
   readonly renewals: Pick<Renewals, "add">;
@@ -164,9 +161,9 @@ export class Keys {
     entries: RecordEntries | null = this.#withoutEntries(write),
   ): number {
     const { key, value } = write;
-    const record = this.#mvcc.record(key);
+    const newest = this.#mvcc.newest(key);
     if (entries !== null) {
-      const old = record?.version === 0 ? undefined : record;
+      const old = newest?.version === 0 ? undefined : newest;
       this.#indexes.replace(entries, old, revision);
     }
     const lease = this.#leaseAfter(write);
@@ -175,7 +172,7 @@ export class Keys {
     const event = this.#mvcc.change({
       type: "put",
       key,
-      record,
+      newest,
       value,
       lease,
       revision,
@@ -189,16 +186,16 @@ export class Keys {
    * key's unchanged version number.
    */
   renew(write: KeyWrite): number {
-    const record = this.#mvcc.record(write.key)!;
-    this.#renewals.add(record, this.#leaseAfter(write));
-    return record.version;
+    const newest = this.#mvcc.newest(write.key)!;
+    this.#renewals.add(newest, this.#leaseAfter(write));
+    return newest.version;
   }
 
   /** Deletes a key at `revision`. Returns false if the key doesn't exist. */
   delete(key: Key, revision: number, options?: DeleteOptions): boolean {
-    const record = this.#mvcc.find(key);
-    if (record !== undefined) this.deleteRecord(record, revision, options);
-    return record !== undefined;
+    const newest = this.#mvcc.find(key);
+    if (newest !== undefined) this.deleteFound(newest, revision, options);
+    return newest !== undefined;
   }
 
   /**
@@ -209,11 +206,11 @@ export class Keys {
     if (this.hasUpkeep) yield* this.finishUpkeep();
     const isOwned = this.#ownership.currentFilter;
     let deleted = 0;
-    for (const record of this.#mvcc.existing(range)) {
+    for (const newest of this.#mvcc.existing(range)) {
       if (this.stepBudget.meter(WORK.row)) yield;
-      if (isOwned !== null && !isOwned(record.key)) continue;
+      if (isOwned !== null && !isOwned(newest.key)) continue;
       deleted++;
-      this.deleteRecord(record, revision);
+      this.deleteFound(newest, revision);
       if (this.hasUpkeep) yield* this.finishUpkeep();
     }
     return deleted;
@@ -223,16 +220,16 @@ export class Keys {
    * Deletes a key that exists. The caller has its newest version already, which saves a search in
    * the key index.
    */
-  deleteRecord(
-    record: KeyVersion,
+  deleteFound(
+    newest: KeyVersion,
     revision: number,
     options: DeleteOptions = {},
   ): void {
-    this.#indexes.remove(record, revision, options);
+    this.#indexes.remove(newest, revision, options);
     this.#recordEvent(this.#mvcc.change({
       type: "delete",
-      key: record.key,
-      record,
+      key: newest.key,
+      newest,
       value: NO_BYTES,
       lease: 0n,
       revision,
@@ -240,14 +237,14 @@ export class Keys {
     }));
   }
 
-  /** Like {@linkcode deleteRecord}, for a key whose TTL or lease has ended. */
+  /** Like {@linkcode deleteFound}, for a key whose TTL or lease has ended. */
   deleteEnded(
-    record: KeyVersion,
+    newest: KeyVersion,
     revision: number,
     options: DeleteOptions,
   ): void {
-    this.deleteRecord(record, revision, options);
-    if (record.key.startsWith(QUEUE_KEYS)) this.#endedBookkeeping.push(record);
+    this.deleteFound(newest, revision, options);
+    if (newest.key.startsWith(QUEUE_KEYS)) this.#endedBookkeeping.push(newest);
   }
 
   /**

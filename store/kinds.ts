@@ -11,7 +11,7 @@
 
 import { WORK } from "../base/resources/work.ts";
 import { bookkeepingKey } from "../proto/formats/bookkeeping.ts";
-import { MARKS } from "./deletes/closed_tenants.ts";
+import { SEALS } from "./deletes/closed_tenants.ts";
 import { type BatchParts, deleteBatch } from "./deletes/delete_batch.ts";
 import { eraseIndexes, eraseKeys, eraseQueues } from "./deletes/erasing.ts";
 import type { StoreParts } from "./parts.ts";
@@ -100,12 +100,12 @@ function keyKind(parts: KeyParts): StateKind {
   const { mvcc, visible, compactor, expired, closedTenants } = parts;
   return {
     // An erase must free all the room that its tenant had.
-    quotaKeys: () => visible.size - closedTenants.marks,
+    quotaKeys: () => visible.size - closedTenants.seals,
     dueLogMs: () => Infinity,
     dueWallMs: () => visible.nextDeadlineMs(expired.untilMs),
     /**
      * Deletes foreign keys from `start` on: first data, then locks, then closed tenants. A closed
-     * tenant has one key, its mark (`deletes/closed_tenants.ts`).
+     * tenant has one key, its seal (`deletes/closed_tenants.ts`).
      */
     *trim(isOwned, start) {
       // A range without an end stops at the end of the data, or of its kind of bookkeeping.
@@ -113,12 +113,12 @@ function keyKind(parts: KeyParts): StateKind {
       const { next } = yield* deleteBatch(records, parts, {
         skips: ({ key }) => isOwned(key),
       });
-      if (start >= MARKS) {
+      if (start >= SEALS) {
         closedTenants.recount();
         return next;
       }
       if (next !== null || start < LOCKS) return next ?? LOCKS;
-      return closedTenants.marks > 0 ? MARKS : null;
+      return closedTenants.seals > 0 ? SEALS : null;
     },
     erase: { phase: "data", step: (prefix) => eraseKeys(prefix, parts) },
     clear(revision) {

@@ -2,10 +2,8 @@
  * Decides which keys belong to a shard. After a split, both shards have a copy of everything, and
  * each must hide and protect the "foreign" state, which the other shard owns now.
  *
- * A _position_, here, is the number that the hash of a shard key gives to its keys, and a shard
- * owns a range of positions (`proto/formats/shard_layout.ts`). A database is created with `base`
- * shards of `INITIAL_WIDTH` positions each. Shards are numbered from 0, and each child gets the
- * next free number. For example, the only shard of a database splits at revision 50:
+ * `proto/formats/shard_layout.ts` defines the hash positions that a shard owns, and how shards are
+ * numbered. For example, the only shard of a database splits at revision 50:
  *
  * ```text
  *   shard 0       range        shardsMin   trimCursor   trimmedRevision   has foreign keys
@@ -16,14 +14,7 @@
  * ```
  *
  * The child, shard 1, begins with the state "split" and the upper part. `splits/splitting.ts` and
- * `splits/trimming.ts` change that state. This module checks requests against it: the store calls
- * `refusalOfWrite` as it applies a command, reads call `filterFor`, and watches `watchScope`.
- *
- * A call states how many shards its client knows. The caller is _stale_ if that number is below
- * `shardsMin`, because the client has then missed a split of this shard. That is unrelated to a
- * stale read. A stale caller can write nothing. It can read keys only up to the split's revision,
- * 50, where it sees the range that the shard had then. The node's own ("trusted") calls are never
- * checked.
+ * `splits/trimming.ts` change that state, and this module checks requests against it.
  *
  * A declaration for all tenants (`proto/formats/tenant.ts`) has no shard key: every shard owns it.
  *
@@ -32,19 +23,19 @@
  *
  * - The parent answers from the client's session before it checks the shard. So the retry of a
  *   write that was applied before the split isn't sent to the child.
- * - Every attempt of a stale write stays stale for ever, so a delayed attempt isn't applied after
- *   the client has sent the write to the child. A stale list, count, delete or watch is refused, or
- *   it would miss keys.
+ * - Every attempt of an outdated write stays outdated for ever, so a delayed attempt isn't applied
+ *   after the client has sent the write to the child. An outdated list, count, delete or watch is
+ *   refused, or it would miss keys.
  * - While no session is idle, each split adds room for `sessionsMax` sessions, so that the clients'
  *   new sessions fit beside their old sessions.
  * - Even a read with `allowStale` waits until its replica has made the splits that the client
  *   knows.
- * - A stale watch "from now" is refused before it is created. Otherwise, it would take the parent's
- *   revision to the child, and skip changes.
+ * - An outdated watch "from now" is refused before it is created. Otherwise, it would take the
+ *   parent's revision to the child, and skip changes.
  * - Queue streams end at the split, and only the owner accepts a result, so no job runs twice.
- * - A stale write skips the check of the quota before the log, whose error would hide WRONG_SHARD.
- *   But while the parent's disks are full, a stale client gets DISK_FULL for the child's keys,
- *   until one of its reads or deletes is refused.
+ * - An outdated write skips the check of the quota before the log, whose error would hide
+ *   WRONG_SHARD. But while the parent's disks are full, an outdated client gets DISK_FULL for the
+ *   child's keys, until one of its reads or deletes is refused.
  * - Both shards keep the id by which a watch recognizes the parent's history, and a call that
  *   states more shards than exist is refused. So the token of a watch in a deleted database doesn't
  *   resume in a new database with the same name.
@@ -163,8 +154,15 @@ export class Ownership {
     return this.#state.shard ?? this.#initial;
   }
 
-  /** True if the caller has missed a split of this shard. It then stays stale for ever. */
-  isStale(caller: Caller): boolean {
+  /**
+   * A call states how many shards its client knows. The caller is _outdated_ if that number is
+   * below `shardsMin`, because the client has then missed a split of this shard. It stays outdated
+   * for ever.
+   *
+   * An outdated caller can write nothing. It can read keys only up to the split's revision, where
+   * it sees the range that the shard had then. The node's own ("trusted") calls are never checked.
+   */
+  hasMissedSplit(caller: Caller): boolean {
     return (knownShardsOf(caller) ?? Infinity) < (this.shard?.shardsMin ?? 0);
   }
 
@@ -201,7 +199,7 @@ export class Ownership {
     caller: Caller,
   ): ErrorResult | null {
     if (this.shard === null || caller.type === "trusted") return null;
-    if (this.isStale(caller)) return WAS_SPLIT;
+    if (this.hasMissedSplit(caller)) return WAS_SPLIT;
     this.#commonPosition = -1;
     // Keys with different shard keys are refused even if this shard has them all. Otherwise, a
     // program would work until a split separates its keys. A caller that regroups its keys after a
@@ -295,8 +293,8 @@ export class Ownership {
    * see, or null if there is nothing to hide. The first rule that fits decides:
    *
    * 1. A database without shards, and a trusted caller, need no check.
-   * 2. A stale caller passes if its request uses no data. Otherwise, it must name a revision up to
-   *    the first split that it has missed, and is checked against the range before that split.
+   * 2. An outdated caller passes if its request uses no data. Otherwise, it must name a revision up
+   *    to the first split that it has missed, and is checked against the range before that split.
    * 3. A caller that states no number of shards is refused if it reads across shard keys, at a
    *    revision up to the last split. It may be in the middle of a list that began before the
    *    split, and the rest of that list would silently lack the keys of the new shard.
@@ -355,9 +353,9 @@ export class Ownership {
   }
 
   /**
-   * The first split that a stale client doesn't know. Undefined if that split happened before this
-   * group was created, as in a restored database. Each child gets the next free number, so a client
-   * that knows `known` shards knows exactly the children with lower numbers.
+   * The first split that an outdated client doesn't know. Undefined if that split happened before
+   * this group was created, as in a restored database. Each child gets the next free number, so a
+   * client that knows `known` shards knows exactly the children with lower numbers.
    */
   #firstMissed(known: number): PastSplit | undefined {
     if (known < (this.#initial?.shardsMin ?? 0)) return undefined;

@@ -38,7 +38,7 @@ import {
   savedSummary,
 } from "../../store/key_index/key_index.ts";
 import type { PageRows } from "../../store/lsm/page_file.ts";
-import { recordOf } from "../../store/versions/mvcc.ts";
+import { metaOf } from "../../store/versions/mvcc.ts";
 import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
 import type { SqliteRows } from "../disk/sqlite.ts";
 import { decodeEvents } from "../disk/timeline_block.ts";
@@ -132,20 +132,20 @@ class Rebuild {
     const index = this.#index;
     this.#readTimeline();
     const doubtful = { existing: 0, replaced: 0 };
-    for (const record of this.#versions()) {
-      const old = index.get(record.key);
+    for (const meta of this.#versions()) {
+      const old = index.get(meta.key);
       if (old !== undefined && this.#isDoubtful(old)) {
         doubtful.existing--;
         doubtful.replaced++;
       }
-      if (this.#isDoubtful(record)) doubtful.existing++;
-      const recent = index.renewed.leaseOf(record);
-      const lease = this.#oldLeaseOf(record) ?? recent;
-      index.append(record, old);
+      if (this.#isDoubtful(meta)) doubtful.existing++;
+      const recent = index.renewed.leaseOf(meta);
+      const lease = this.#oldLeaseOf(meta) ?? recent;
+      index.append(meta, old);
       // `append` has listed the version under the deadline with which it was written, and the new
       // index has the timeline's renewal, `recent`. `renew` corrects both.
-      if (lease !== record.lease || lease !== recent) {
-        index.renew(record, lease);
+      if (lease !== meta.lease || lease !== recent) {
+        index.renew(meta, lease);
       }
       this.#limitMemory();
     }
@@ -190,7 +190,7 @@ class Rebuild {
     for (let from = 1;;) {
       const page = this.#rows.scanVersions(from, SCAN_VERSIONS);
       if (page.length === 0) return;
-      for (const row of page) yield recordOf(row, row.valueBytes);
+      for (const row of page) yield metaOf(row, row.valueBytes);
       from = page.at(-1)!.position + 1;
     }
   }
@@ -228,8 +228,8 @@ class Rebuild {
   }
 
   /** The lease or last deadline of a version; null if the old index can't tell. */
-  #oldLeaseOf(record: KeyVersion): LeaseOrDeadline | null {
-    return unlessDamaged(() => this.#oldRenewals?.leaseOf(record) ?? null);
+  #oldLeaseOf(meta: KeyVersion): LeaseOrDeadline | null {
+    return unlessDamaged(() => this.#oldRenewals?.leaseOf(meta) ?? null);
   }
 
   /**
@@ -239,10 +239,10 @@ class Rebuild {
    * - The old index can still be read for this version.
    * - The timeline has a renewal of the version, and has no gap after any renewal.
    */
-  #isDoubtful(record: KeyVersion): boolean {
-    const { lease, position } = record;
+  #isDoubtful(meta: KeyVersion): boolean {
+    const { lease, position } = meta;
     if (!isDeadline(lease) || position > this.#coveredPosition) return false;
-    if (this.#oldLeaseOf(record) !== null) return false;
+    if (this.#oldLeaseOf(meta) !== null) return false;
     return this.#hasGap || !this.#index.renewed.has(position);
   }
 

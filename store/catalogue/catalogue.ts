@@ -11,32 +11,6 @@
  *              g3        …
  * ```
  *
- * A host is a member of the group `default`: a node with a certain disk. The epoch counts the
- * changes of the catalogue. A replica's id consists of the node and the epoch in which the replica
- * was placed there. So a replica that has lost its disk, or was removed and deleted, never returns
- * under the same id, and can't vote twice.
- *
- * A _move_ changes the replicas of a group. It begins with the change `placeGroup`, from the
- * balancer or from a node that drops its damaged replica. The group's leader then changes the
- * members (`cluster/replicas/moves.ts`), and ends the move with `settleGroup`, which empties the
- * fields `former` and `incoming`. For a group that had the replicas a, b and c:
- *
- * ```text
- *   state              replicas   former   incoming   another `placeGroup` may
- *   settled            a b c                          add one replica, drop one, or do both
- *   replaces c by d    a b d      c        d          drop or replace d
- *   adds d             a b c d             d          drop d
- *   drops c            a b        c                   change nothing
- * ```
- *
- * Two rules let every node count a group's majority from the catalogue
- * (`cluster/placement/redundancy.ts`):
- *
- * - Only members of `default` get replicas. The log orders each placement before or after the
- *   removal of a host, so either the removal or the placement is refused.
- * - A group changes one replica at a time. Until that move is complete, only its _target_, the
- *   incoming replica, can change.
- *
  * A split adds a group to a database, in the steps that `catalogue_splits.ts` describes. A group
  * never moves and splits at the same time.
  *
@@ -103,6 +77,22 @@ export type HostId = string;
 /** `default`, or `g` and a number. Never used again, not even after the group is deleted. */
 export type GroupId = string;
 
+/**
+ * Where a group has its replicas.
+ *
+ * A _move_ changes the replicas of a group. It begins with the change `placeGroup`, from the
+ * balancer or from a node that drops its damaged replica. The group's leader then changes the
+ * members (`cluster/replicas/moves.ts`), and ends the move with `settleGroup`, which empties the
+ * fields `former` and `incoming`. For a group that had the replicas a, b and c:
+ *
+ * ```text
+ *   state              replicas   former   incoming   another `placeGroup` may
+ *   settled            a b c                          add one replica, drop one, or do both
+ *   replaces c by d    a b d      c        d          drop or replace d
+ *   adds d             a b c d             d          drop d
+ *   drops c            a b        c                   change nothing
+ * ```
+ */
 export interface GroupPlacement extends StoredPlacement {
   readonly id: GroupId;
 }
@@ -140,7 +130,7 @@ const SETTLED = { former: [], incoming: "" } as const;
 /** The maximum number of raised alarms. etcd's clients raise one alarm per member. */
 const ALARMS_MAX = 1000;
 /** The words in error messages for alarms and draining nodes, whose rows consist of a name only. */
-const MARKS = {
+const FLAGS = {
   alarm: { name: "name of the alarm", many: "alarms" },
   drainingNode: { name: "id of the node", many: "nodes are draining" },
 } as const;
@@ -285,13 +275,13 @@ export class Catalogue {
       case "placeLeaders":
         return this.#placeLeaders(change);
       case "setAlarm":
-        return this.#mark("alarm", change.name, change.isRaised);
+        return this.#setFlag("alarm", change.name, change.isRaised);
       case "placeGroup":
         return this.#place(change);
       case "settleGroup":
         return this.#settle(change);
       case "drainNode":
-        return this.#mark("drainingNode", change.node, change.isDraining);
+        return this.#setFlag("drainingNode", change.node, change.isDraining);
       case "beginSplit":
         return this.#beginSplit(change);
       case "advanceSplit":
@@ -641,7 +631,7 @@ export class Catalogue {
   /**
    * Raises or clears an alarm, or marks a node as draining or not. Both are rows with only a name.
    */
-  #mark(kind: keyof typeof MARKS, name: string, isSet: boolean): Result {
+  #setFlag(kind: keyof typeof FLAGS, name: string, isSet: boolean): Result {
     const names = kind === "alarm" ? this.#alarms : this.#drainingNodes;
     const { drainingNodesMax } = this.#store.limits;
     const max = kind === "alarm" ? ALARMS_MAX : drainingNodesMax;
@@ -651,9 +641,9 @@ export class Catalogue {
       this.#remove(kind, name);
       return this.#changed();
     }
-    if (!isName(name)) return refused(`The ${MARKS[kind].name} is invalid`);
+    if (!isName(name)) return refused(`The ${FLAGS[kind].name} is invalid`);
     if (names.size >= max) {
-      return refused(`Too many ${MARKS[kind].many}: at most ${max}`);
+      return refused(`Too many ${FLAGS[kind].many}: at most ${max}`);
     }
     names.add(name);
     this.#put({ kind, name, data: NO_BYTES });
@@ -685,6 +675,11 @@ export class Catalogue {
     return null;
   }
 
+  /**
+   * Only members of `default` get replicas. The log orders each placement before or after the
+   * removal of a host, so either the removal or the placement is refused. Nodes rely on that when
+   * they count a group's majority from the catalogue.
+   */
   #checkMembers(hosts: readonly HostId[]): ErrorResult | null {
     const gone = hosts.find((host) =>
       this.#store.state.hosts?.includes(host) === false
@@ -761,8 +756,9 @@ export function isMoving({ former, incoming }: GroupPlacement): boolean {
 
 /**
  * Allows a group to add one replica and drop one replica at a time. While that move is unfinished,
- * only its incoming replica may be dropped or replaced. With other changes, nodes couldn't tell
- * from the catalogue how many voters the group has.
+ * only its _target_, the incoming replica, may be dropped or replaced. With other changes, nodes
+ * couldn't tell from the catalogue how many voters the group has
+ * (`cluster/placement/redundancy.ts`).
  */
 function checkMove(
   group: GroupPlacement,
@@ -791,6 +787,11 @@ function checkMove(
   return null;
 }
 
+/**
+ * A replica's id consists of the node and the epoch in which the replica was placed there. So a
+ * replica that has lost its disk, or was removed and deleted, never returns under the same id, and
+ * can't vote twice.
+ */
 function newReplica(host: HostId, epoch: number): PlacedReplica {
   const [node] = host.split("/", 1);
   return { id: `${node}/${epoch}`, host };

@@ -1,26 +1,7 @@
 /**
  * Leases. A lease ends unless its client keeps it alive, and the keys that are attached to it are
  * then deleted. This module keeps the deadlines, in log time. The key index has the keys of each
- * lease, and `store/deletes/expiry.ts` deletes them. A lease's `deadlineMs` tells its state:
- *
- * ```text
- *   state    deadlineMs           the lease
- *   alive    after the log time   can be kept alive, and can get new keys
- *   due      up to the log time   can do neither, but still has all its keys
- *   ending   negative             is losing its keys, a batch at a time
- * ```
- *
- * 1. `grant` adds a lease, and each `keepAlive` moves its deadline to one TTL after the log time.
- * 2. `expiry.ts` begins to delete the keys when it finds that the lease `next` is due, or when a
- *    client revokes a lease. If one revision deletes all keys, `expiry.ts` calls `end`, which
- *    removes the lease.
- * 3. Otherwise, `expiry.ts` calls `markEnding`. The leader then proposes `expire` commands, which
- *    delete further batches of the lease `ending`, and call `end` after its last key.
- *
- * In a sharded database, a lease is bound to one shard key, so that no split separates its keys:
- * to the shard key that its grant names, or else to the shard key of its first key. The lease
- * stores only the _position_ of that shard key: a number from its hash, by which shards divide
- * their keys (`proto/formats/shard_layout.ts`). An unbound lease has no position.
+ * lease, and `store/deletes/expiry.ts` deletes them.
  *
  * A key with a TTL has no lease, but a deadline (`proto/formats/deadline.ts`).
  *
@@ -108,6 +89,19 @@ export interface LeasesNeeds {
   readonly shardBase?: number | undefined;
 }
 
+/**
+ * A lease's `deadlineMs` tells its state:
+ *
+ * ```text
+ *   state    deadlineMs           the lease
+ *   alive    after the log time   can be kept alive, and can get new keys
+ *   due      up to the log time   can do neither, but still has all its keys
+ *   ending   negative             is losing its keys, a batch at a time
+ * ```
+ *
+ * A lease that is due or revoked ends at once if one revision can delete all its keys. Otherwise,
+ * it is ending until `expire` commands have deleted its last key.
+ */
 export class Leases {
   readonly #store: LeasesNeeds;
   readonly #index: LeaseIndex;
@@ -251,7 +245,7 @@ export class Leases {
     return isKnown ? null : unknownLease(lease);
   }
 
-  /** Renews a lease for its full TTL. */
+  /** Moves the deadline of a lease to one TTL after the log time. */
   keepAlive(lease: bigint, timeMs: number): Result {
     const old = this.#alive(lease, timeMs);
     if (old === undefined) return unknownLease(lease);
@@ -273,7 +267,14 @@ export class Leases {
     this.#store.digest.bigint(lease);
   }
 
-  /** Call before a key is attached. The first key of an unbound lease binds it to its shard key. */
+  /**
+   * In a sharded database, a lease is bound to one shard key, so that no split separates its keys:
+   * to the shard key that its grant names, or else to the shard key of its first key. The lease
+   * stores only the _position_ of that shard key: a number from its hash, by which shards divide
+   * their keys (`proto/formats/shard_layout.ts`). An unbound lease has no position.
+   *
+   * Call this method before a key is attached.
+   */
   bind(lease: bigint, key: Key): void {
     const old = this.#index.byId.get(lease);
     assert(

@@ -4,28 +4,7 @@
  * again and again, whenever it has time (`cluster/group/compaction.ts`), to remove the versions
  * from its key index and its disk. A _removal_ is one such pass over the versions.
  *
- * These fields of the store's state track both stages. The last three differ between replicas:
- *
- * | Field               | Meaning                                                                |
- * | ------------------- | ---------------------------------------------------------------------- |
- * | `compactRevision`   | The oldest revision that can be read.                                  |
- * | `watchableRevision` | The revision of the last manual compaction. No watch starts before it. |
- * | `physicalRevision`  | The revision up to which the current or the last removal goes.         |
- * | `physicalPosition`  | Where the removal continues: 1 at its start, 0 if none is under way.   |
- * | `removedDeletes`    | A _summary_ of the removed deletes from `watchableRevision` on.        |
- *
- * A removal goes through these phases:
- *
- * 1. It sets `physicalRevision` to the compact revision, or to an older pinned revision, and the
- *    key index forgets the versions that were replaced by then. A later compaction doesn't change
- *    that goal, but waits for the next removal.
- * 2. The key index lists the positions of the obsolete rows (`obsoleteRows`). Each call takes some
- *    of these positions, and removes their rows. While the key index is behind with its merges, a
- *    call works on a merge instead.
- * 3. The key index frees the pages of that list, and `physicalPosition` returns to 0.
- *
- * A watch may start between `watchableRevision` and `compactRevision` if its keys haven't changed
- * since. A removed delete leaves no row, so such a watch could miss the delete without the summary.
+ * `StoreState` (`store/rows.ts`) tracks both stages, from `compactRevision` to `physicalPosition`.
  *
  * @module
  */
@@ -66,6 +45,17 @@ export interface CompactorNeeds {
   readonly ownership: Pick<Ownership, "historyFilter">;
 }
 
+/**
+ * A removal goes through these phases:
+ *
+ * 1. It sets `physicalRevision` to the compact revision, or to an older pinned revision, and the
+ *    key index forgets the versions that were replaced by then. A later compaction doesn't change
+ *    that goal, but waits for the next removal.
+ * 2. The key index lists the positions of the obsolete rows (`obsoleteRows`). Each call takes some
+ *    of these positions, and removes their rows. While the key index is behind with its merges, a
+ *    call works on a merge instead.
+ * 3. The key index frees the pages of that list, and `physicalPosition` returns to 0.
+ */
 export class Compactor {
   readonly #index: CompactorNeeds["index"];
   readonly #rows: CompactorNeeds["rows"];
@@ -143,10 +133,10 @@ export class Compactor {
    *   kept           k: put 9                                   j: delete 7
    * ```
    *
-   * The key index first forgets the replaced versions. The rows are then removed in the order of
-   * their positions, for two reasons. The disk stores consecutive rows in blocks, and must rewrite
-   * a block to remove some of its rows. And if a delete were removed before the older versions of
-   * its key, a backup in between would bring the key back.
+   * The rows are removed in the order of their positions, for two reasons. The disk stores
+   * consecutive rows in blocks, and must rewrite a block to remove some of its rows. And if a
+   * delete were removed before the older versions of its key, a backup in between would bring the
+   * key back.
    *
    * `pinnedRevision` is the oldest revision that an unfinished read uses. The rows that it needs
    * are kept.
@@ -190,6 +180,10 @@ export class Compactor {
   /**
    * Removes the first of the taken rows. It adds the deletes among them to the summary in
    * `store/versions/removed_deletes.ts`, except for the keys that no watch of this shard sees.
+   *
+   * A watch may start between `watchableRevision` and `compactRevision` if its keys haven't changed
+   * since. A removed delete leaves no row, so such a watch could miss the delete without the
+   * summary.
    */
   #removeTaken(): void {
     const state = this.#state;

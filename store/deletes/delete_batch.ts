@@ -58,7 +58,7 @@ export function* deleteBatch(
     roomBytes -= deletedBytesOf(record.key) + expiryRoomOf(record);
     const isExpired = expired.has(record);
     if (!isExpired) deleted++;
-    keys.deleteRecord(record, revision, { isExpired });
+    keys.deleteFound(record, revision, { isExpired });
     // Deletes the record's index entries now, so that they count for `versionsMax`.
     if (keys.hasUpkeep) yield* keys.finishUpkeep();
   }

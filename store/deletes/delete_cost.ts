@@ -61,7 +61,7 @@ export interface DeleteCostNeeds {
 /**
  * Counts the delete of a key that exists. `isKeyFree` leaves out the bytes of the key itself: set
  * it if the request names the key, and for the first key of a range, so that any single record
- * fits. Returns the parsed record, so that `Keys.deleteRecord` needn't parse the record again.
+ * fits. Returns the parsed record, so that `Keys.deleteFound` needn't parse the record again.
  */
 export function* reserveDelete(
   record: KeyVersion,
@@ -78,7 +78,7 @@ export function* reserveDelete(
   for (const [at, tuples] of stored.tuples.entries()) {
     // The _kind_ of a doubt is a text with the record's version and gaps. `kinds` has one for each
     // index, or null if the record is no doubt there. A doubt always counts as disk space.
-    const doubt = doubtBytes(key, stored.kinds[at]);
+    const doubt = doubtBytes(key, stored.doubtKinds[at]);
     budget.reserveDeleteRoom(doubt);
     if (isUnindexable(tuples)) continue;
     const bytes = entriesBytes(key, tuples);

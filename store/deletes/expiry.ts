@@ -3,28 +3,6 @@
  * until its batch comes (`store/reads/view.ts`), and commands first delete the expired keys that
  * they use.
  *
- * The _backlog_ is the expired keys that one batch couldn't take. `store.ts` calls this module in
- * this order for a log entry:
- *
- * 1. `beginEntry` advances `untilMs`, the time up to which keys have expired. It ends a batch of
- *    the leases that have just run out, unless older leases are still waiting. It grants the entry
- *    the work of one batch of keys, or only the _debt_ of step 4 if an earlier entry has left a
- *    backlog. If each entry took a batch of the backlog, a write would wait for as many batches as
- *    there are entries in flight.
- * 2. `deleteOldest` spends that work on the keys with the earliest deadlines.
- * 3. If expired keys are left, `deleteUsedBy` deletes the expired keys in the footprint of a
- *    command before the command runs. Afterwards, `deleteInTheWay` deletes the expired keys that
- *    the command has met elsewhere, such as the owner of a unique value.
- * 4. If such a command has given keys a TTL, `addDebt` makes the next entry spend twice the
- *    command's work on the backlog, so that these writes can't enlarge the backlog.
- *
- * While `isBehind` is true, the leader proposes the command `expire`, one at a time. Each runs
- * `advance`, which deletes one batch of the backlog, and goes on with the leases that are left.
- *
- * A lease is _due_ once it has run out. `endLease` deletes its keys in one revision if they fit
- * into a transaction. Otherwise, the lease is _ending_ until `advance` has deleted its last batch.
- * The expiry is _paused_ while the log entries say that the disks have no room for deletes.
- *
  * Millions of keys can be due at midnight, or after an outage. Deleting them all before the next
  * command would stop their shard, and could need more room than the disk has. A client's
  * transaction, list or watch sends the time of its first read with its later reads of that revision
@@ -99,6 +77,10 @@ export interface ExpiryNeeds extends Pick<DeleteCostNeeds, "indexUpkeep"> {
 /** The keys to delete, with null for each key that a search has passed. */
 type Found = Iterable<KeyVersion | null>;
 
+/**
+ * The _backlog_ is the expired keys that one batch couldn't take. `store/deadlines/leases.ts`
+ * defines when a lease is due or ending.
+ */
 export class Expiry {
   readonly #store: ExpiryNeeds;
   /** The work that the current log entry may still spend on the oldest expired keys. */
@@ -113,7 +95,10 @@ export class Expiry {
     return this.#store.state.expiredUntilMs;
   }
 
-  /** True if there is a backlog of keys or leases, for which the leader must propose `expire`. */
+  /**
+   * True if there is a backlog of keys or leases, for which the leader must propose `expire`, one
+   * at a time.
+   */
   get isBehind(): boolean {
     const { visible, leases, state } = this.#store;
     if (state.restore?.isLoading) return false;
@@ -126,7 +111,15 @@ export class Expiry {
     return this.#store.rules.isExpiryPaused;
   }
 
-  /** Call when a log entry has set the clocks. `lastTimeMs` is the previous entry's log time. */
+  /**
+   * Call when a log entry has set the clocks. `lastTimeMs` is the previous entry's log time. It
+   * advances {@linkcode untilMs}, and ends a batch of the leases that have just run out, unless
+   * older leases are still waiting.
+   *
+   * It grants the entry the work of one batch of keys, or only the debt ({@linkcode addDebt}) if an
+   * earlier entry has left a backlog. If each entry took a batch of the backlog, a write would wait
+   * for as many batches as there are entries in flight.
+   */
   *beginEntry(lastTimeMs: number): Steps<void> {
     const { expired, state, limits } = this.#store;
     // `untilMs` hasn't advanced yet, so these are the keys that earlier entries have left. A debt
@@ -177,7 +170,10 @@ export class Expiry {
     yield* this.deleteOldest();
   }
 
-  /** Call with the work of a command that has given keys a TTL. */
+  /**
+   * Call with the work of a command that has given keys a TTL. The next entry then owes twice that
+   * work to the backlog, as its _debt_, so that these writes can't enlarge the backlog.
+   */
   addDebt(work: number): void {
     const { state, limits } = this.#store;
     const debt = (state.expiryDebt ?? 0) + Math.ceil(DEBT_FACTOR * work);
@@ -214,8 +210,8 @@ export class Expiry {
   }
 
   /**
-   * Like {@linkcode deleteUsedBy}, for the keys in the way of the last command: see
-   * `ExpiredKeys.isInTheWay`.
+   * Like {@linkcode deleteUsedBy}, for the keys that the last command has met outside its
+   * footprint, such as the owner of a unique value: see `ExpiredKeys.isInTheWay`.
    */
   *deleteInTheWay(): Steps<ErrorResult | null> {
     const { inTheWay } = this.#store.expired;

@@ -132,7 +132,7 @@ export function* buildStep(
       refusals.push(accepted);
       continue;
     }
-    const [kind] = parsed.kinds;
+    const [kind] = parsed.doubtKinds;
     entryBytes += entriesBytes(key, accepted) + doubtBytes(key, kind);
     budget.reserve(accepted.length * WORK.row);
     stored = withMultikeyFields(stored, parsed.arrayFields[0]!);

@@ -3,25 +3,6 @@
  * this module changes these keys, and keeps them decoded in memory, because every write needs them.
  * Readers use `index_reader.ts`, which also knows past revisions.
  *
- * `lifecycle.ts` moves an index between its states, and records each change with `save` or
- * `delete`. A new index is building, and its build ends as ready or as failed. `save` sorts the
- * definition into the maps that its state calls for:
- *
- * ```text
- *   state      #stored   #active, #byId   #building   #untracked              #unconverted
- *   building   yes       yes              yes         no                      no
- *   ready      yes       yes              no          while it lacks doubts   while words are old
- *   failed     yes       no               no          no                      no
- * ```
- *
- * So an index is _active_ if each write must update its entries. A definition has two forms in
- * memory: the `StoredIndex` is the decoded value of its key, with the state and the progress of the
- * build, and the `ActiveIndex` is what a write needs to compute entries (`entries.ts`).
- *
- * A write asks `covering` for the active indexes of its key. These are the indexes that were
- * created for a prefix of the key ("own"), and the indexes that the key's tenant _inherits_: a
- * declaration applies to each tenant, with the tenant in place of the placeholder.
- *
  * @module
  */
 
@@ -60,7 +41,8 @@ export interface DefinitionsNeeds {
 
 /**
  * True if an index has all entries of a record's current version, and false if it has none. An
- * unfinished index has the records that its build has passed, or that were written meanwhile.
+ * unfinished index has the records that its build has passed, or that were written meanwhile. So
+ * writes and builds look up no entry, except to check a unique value.
  */
 export function hasEntries(
   { state, cursor, createRevision }: StoredIndex,
@@ -69,6 +51,16 @@ export function hasEntries(
   return state === "ready" || key < cursor || modRevision > createRevision;
 }
 
+/**
+ * `save` sorts a definition into the maps that its state calls for:
+ *
+ * ```text
+ *   state      #stored   #active, #byId   #building   #untracked              #unconverted
+ *   building   yes       yes              yes         no                      no
+ *   ready      yes       yes              no          while it lacks doubts   while words are old
+ *   failed     yes       no               no          no                      no
+ * ```
+ */
 export class Definitions {
   readonly #mvcc: DefinitionsNeeds["mvcc"];
   readonly #writer: DefinitionsNeeds["writer"];
@@ -180,7 +172,11 @@ export class Definitions {
     return [...this.#active.values()].sort((a, b) => a.id - b.id);
   }
 
-  /** The indexes that a change of this key must update; null if there are none. */
+  /**
+   * The indexes that a change of this key must update; null if there are none. These are the
+   * indexes that were created for a prefix of the key ("own"), and the indexes that the key's
+   * tenant inherits (`inheritance.ts`).
+   */
   covering(key: Key): readonly ActiveIndex[] | null {
     if (this.#active.size === 0 || this.isForeign(key)) return null;
     const coverage = this.#coverage ??= coveragesOf(this.active());

@@ -12,17 +12,8 @@
  * much of the file, and no query or watch needs them. A restore to a point in time and a rescue
  * would need the derivation anyway.
  *
- * One rule tells which entries exist (`definitions.ts`). A record has all its entries if the index
- * is ready, if the build has passed the record, or if the record was written after the build began.
- * Otherwise, it has none. So writes and builds look up no entry, except to check a unique value. No
- * index follows a foreign record, and trimming deletes the entries of foreign tenants by ranges.
- *
  * The entries of a dropped index can't be derived. So a rescue during their delete can't promise
  * the same revisions for the last writes, and says so.
- *
- * Here, an _entry_ is a key by which an index finds a record, and a _position_ is the number of a
- * row. A _flaw_ marks old records that an index for all tenants would have refused, such as
- * duplicates.
  *
  * @module
  */
@@ -135,14 +126,14 @@ export class Derivation {
       if (bytes >= STEP.entryBytes) return { entries, next: position };
       const value = values[at]!;
       if (stepBudget.meter(workToRead(value.length))) yield;
-      const { tuples: all, kinds } = yield* parseRecord(
+      const { tuples: all, doubtKinds } = yield* parseRecord(
         indexes,
         { key, value },
         stepBudget.meter,
       );
       for (const [number, index] of indexes.entries()) {
         // A record's `kind` is a text with its version and its gaps (`doubts.ts`).
-        const tuples = all[number]!, kind = kinds[number];
+        const tuples = all[number]!, kind = doubtKinds[number];
         const doubt = this.#definitions.doubtOf(index, record, kind);
         if (doubt !== null) entries.push(doubt);
         bytes += doubtBytes(key, kind);

@@ -4,33 +4,6 @@
  * Like a build, that takes steps of bounded size, which the leader proposes. The index answers
  * queries meanwhile.
  *
- * An index that "tracks" 2 upgrades has a doubt, a key of its own, for each record with a gap or
- * with a `$v` below 2. If a client has 3 upgrades, the steps search all records of the index, and
- * add a doubt for each record of version 2 that has none. The field `doubts` of the index's
- * definition has the state:
- *
- * ```text
- *   state       `doubts`           what ends the state
- *   untracked   absent             `advance` or `note` begins a search
- *   searching   has a `cursor`     the last step removes the cursor
- *   complete    has no `cursor`    `note` begins a search for more upgrades
- * ```
- *
- * A new index is complete, with 0 upgrades. `note` applies a client's report of its upgrades, and
- * makes the first step of the search itself. `lifecycle.ts` calls `advance` for the other steps,
- * while no index is being built and there is room. A report during a search begins no further
- * search. During a search, `doubts` has:
- *
- * - `upgrades`: the new number, which holds for the records before `cursor`.
- * - `cursor`: the key at which the next step begins.
- * - `sinceRevision`: when the search began. Later writes add their own doubts, by the new number.
- * - `formerUpgrades`: the old number, which holds for the other records from `cursor` on. It is
- *   absent if the index was untracked.
- *
- * A report can also have a "mark", which stores up to which revision the client has checked the
- * records of older versions (`index_check.ts`). A mark has a key of its own, and is independent of
- * the states above.
- *
  * @module
  */
 
@@ -76,6 +49,23 @@ export interface DoubtTrackingNeeds {
   readonly stepBudget: Pick<StepBudget, "meter">;
 }
 
+/**
+ * An index that "tracks" 2 upgrades has a doubt, a key of its own, for each record with a gap or
+ * with a `$v` below 2. If a client has 3 upgrades, the steps search all records of the index, and
+ * add a doubt for each record of version 2 that has none. The field `doubts` of the index's
+ * definition has the state:
+ *
+ * ```text
+ *   state       `doubts`           what ends the state
+ *   untracked   absent             `advance` or `note` begins a search
+ *   searching   has a `cursor`     the last step removes the cursor
+ *   complete    has no `cursor`    `note` begins a search for more upgrades
+ * ```
+ *
+ * A new index is complete, with 0 upgrades. During a search, `upgrades` holds for the records
+ * before `cursor` and for the records written after `sinceRevision`. `formerUpgrades` holds for the
+ * others.
+ */
 export class DoubtTracking {
   readonly #store: DoubtTrackingNeeds;
 
@@ -92,8 +82,9 @@ export class DoubtTracking {
   }
 
   /**
-   * Keeps a client's check as the mark of a ready index, and tracks the client's upgrades from now
-   * on. A tenant can't do the latter for an inherited index, because all tenants would pay for it.
+   * Keeps a client's check as the `CheckMark` of a ready index, and tracks the client's upgrades
+   * from now on, with the first step of a search unless one is running. A tenant can't do the
+   * latter for an inherited index, because all tenants would pay for it.
    */
   *note(found: FoundIndex, mark: CheckMark): Steps<void> {
     const revision = this.#store.mvcc.revision + 1;
@@ -168,7 +159,7 @@ export class DoubtTracking {
       }
       if (meter(WORK.row + workToRead(value.length))) yield;
       const own = indexForKey(index, key);
-      const { kinds: [kind], arrayFields } = yield* parseRecord(
+      const { doubtKinds: [kind], arrayFields } = yield* parseRecord(
         [own],
         { key, value },
         meter,

@@ -249,7 +249,7 @@ class Predictor {
       if (bytes >= STEP.entryBytes) break;
       const record = { key, value: yield* this.#valueOf(key) };
       const own = indexForKey(active, key);
-      const { tuples: [tuples = []], kinds: [kind] } = yield* parseRecord(
+      const { tuples: [tuples = []], doubtKinds: [kind] } = yield* parseRecord(
         [own],
         record,
         this.#meter,
@@ -291,7 +291,7 @@ class Predictor {
     const indexes = this.#definitions.covering(record.key) ?? [];
     const parsed = yield* parseRecord(indexes, record, this.#meter);
     for (const [at, tuples] of parsed.tuples.entries()) {
-      const kind = parsed.kinds[at];
+      const kind = parsed.doubtKinds[at];
       if (kind) counts.doubts.push({ index: indexes[at]!, kind });
       // An index that refuses the value gets no entries.
       if (isUnindexable(tuples)) continue;

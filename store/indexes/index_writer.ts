@@ -1,16 +1,11 @@
 /**
  * Puts and deletes the keys of secondary indexes (`layout.ts`). Unlike `Keys` (`store/keys.ts`), it
  * makes no events for watchers: nobody can watch these keys, and they have neither leases nor
- * deadlines. There are two kinds of these keys:
+ * deadlines. Entries and doubts exist only in the key index. The other keys have rows, like the
+ * keys of clients.
  *
- * - An _entry_ has no value, and can be derived from its record. So it exists only in the key
- *   index, and has no row. The same is true of the key that notes a doubt (`doubts.ts`).
- * - The other keys have rows, like the keys of clients. Examples are the definition of an index,
- *   and a _flaw_: a note that some records of a tenant violate an index for all tenants
- *   (`flaws.ts`).
- *
- * A variable `record` here is a key's version in the key index, and not a JSON record. Each change
- * reports its own work with `spend`, so the loops call `meter(0)` only to ask whether to pause.
+ * Each change reports its own work with `spend`, so the loops call `meter(0)` only to ask whether
+ * to pause.
  *
  * @module
  */
@@ -26,7 +21,7 @@ import type { Key, KeyVersion } from "../range.ts";
 
 /** What {@linkcode IndexWriter} needs from the store. */
 export interface IndexWriterNeeds {
-  readonly mvcc: Pick<Mvcc, "record" | "find" | "change" | "changeEntry">;
+  readonly mvcc: Pick<Mvcc, "newest" | "find" | "change" | "changeEntry">;
   readonly digest: Digest;
   readonly stepBudget: Pick<StepBudget, "spend" | "meter">;
 }
@@ -63,11 +58,11 @@ export class IndexWriter {
   }
 
   /** Deletes entries, and keys with rows such as flaws (`flaws.ts`), that the caller has found. */
-  *deleteFound(records: readonly KeyVersion[], revision: number): Steps<void> {
-    for (const record of records) {
+  *deleteFound(found: readonly KeyVersion[], revision: number): Steps<void> {
+    for (const newest of found) {
       if (this.#stepBudget.meter(0)) yield;
-      if (hasRow(record)) this.delete(record.key, revision);
-      else this.deleteEntry(record.key, revision);
+      if (hasRow(newest)) this.delete(newest.key, revision);
+      else this.deleteEntry(newest.key, revision);
     }
   }
 
@@ -75,22 +70,22 @@ export class IndexWriter {
 
   /** Creates a key without a value, unless it exists. */
   add(key: Key, revision: number): void {
-    const record = this.#mvcc.record(key);
-    if (record !== undefined && record.version > 0) return;
-    this.#change("put", { key, record, value: NO_BYTES, revision });
+    const newest = this.#mvcc.newest(key);
+    if (newest !== undefined && newest.version > 0) return;
+    this.#change("put", { key, newest, value: NO_BYTES, revision });
   }
 
   put(key: Key, value: Uint8Array, revision: number): void {
-    const record = this.#mvcc.record(key);
-    this.#change("put", { key, record, value, revision });
+    const newest = this.#mvcc.newest(key);
+    this.#change("put", { key, newest, value, revision });
     this.#digest.bytes(value);
   }
 
   /** Deletes a key, if it exists. */
   delete(key: Key, revision: number): void {
-    const record = this.#mvcc.find(key);
-    if (record === undefined) return;
-    this.#change("delete", { key, record, value: NO_BYTES, revision });
+    const newest = this.#mvcc.find(key);
+    if (newest === undefined) return;
+    this.#change("delete", { key, newest, value: NO_BYTES, revision });
   }
 
   #changeEntry(key: Key, change: { exists: boolean; revision: number }): void {
@@ -102,14 +97,14 @@ export class IndexWriter {
 
   #change(
     type: "put" | "delete",
-    { key, record, value, revision }: {
+    { key, newest, value, revision }: {
       key: Key;
-      record: KeyVersion | undefined;
+      newest: KeyVersion | undefined;
       value: Uint8Array;
       revision: number;
     },
   ): void {
-    const change = { type, key, record, value, lease: 0n, revision };
+    const change = { type, key, newest, value, lease: 0n, revision };
     this.#digest.number(this.#mvcc.change(change).version);
     this.#digest.text(key);
     this.#stepBudget.spend(workToWrite(key.length + value.length));

@@ -12,21 +12,16 @@
  *   mark         id, [tenant, "/"]              see `index_check.ts`
  * ```
  *
- * The id is a small number, so that an entry needn't repeat the prefix and the name of its index.
- * `proto/formats/index_entry.ts` describes positions. A "discarded" key says that the entries with
- * its id belong to an index that was dropped or has failed, and are still to be deleted.
+ * An _entry_ is the key by which an index finds a record: `proto/formats/index_entry.ts` describes
+ * its position. The _id_ is a small number, so that an entry needn't repeat the prefix and the name
+ * of its index. A "discarded" key says that the entries with its id belong to an index that was
+ * dropped or has failed, and are still to be deleted.
  *
  * Entries and doubts can be derived from their records (`derivation.ts`). So they have no rows,
  * exist only in the key index, and are in no backup. Flaws and the other keys have rows.
  *
  * The entries with a tenant belong to a declaration (`proto/formats/tenant.ts`). All tenants share
  * its definition and its id, and each tenant has its own range of entries.
- *
- * A _flaw_ notes old records of a tenant that a declaration would have refused, such as duplicates
- * in a unique index. The index then counts as failed for that tenant alone.
- *
- * A _mark_ stores the revision at which a client has found that the upgrades leave the entries of
- * older records as they are, so that other clients needn't check these doubts again.
  *
  * @module
  */
@@ -53,13 +48,13 @@ const DEFINITIONS = bookkeepingKey("indexDefinition", "");
 const ENTRIES = bookkeepingKey("indexEntry", "");
 const DISCARDED = bookkeepingKey("discardedIndex", "");
 const DOUBTS = bookkeepingKey("indexDoubt", "");
-const MARKS = bookkeepingKey("indexMark", "");
+const CHECK_MARKS = bookkeepingKey("indexMark", "");
 /** The kinds of keys that go with the id of an index, in their order. */
-const KINDS_WITH_ID = [ENTRIES, DOUBTS, MARKS];
+const KINDS_WITH_ID = [ENTRIES, DOUBTS, CHECK_MARKS];
 const ID_BYTES = 2;
 const ENTRY_HEAD_BYTES = ENTRIES.length + ID_BYTES;
 /** Follows the id in a flaw. No position and no tenant begins with it. */
-const FLAW_MARK = "/";
+const FLAW_SIGN = "/";
 
 /** The highest id of an index. */
 export const ID_MAX: number = 256 ** ID_BYTES - 1;
@@ -70,7 +65,7 @@ export const INDEX_KEYS: readonly Range[] = [
   ENTRIES,
   DISCARDED,
   DOUBTS,
-  MARKS,
+  CHECK_MARKS,
 ]
   .map(prefixRange);
 
@@ -84,7 +79,8 @@ export interface IndexPlace {
 
 /** True for a key that the store keeps for an index, such as a definition or an entry. */
 export function isIndexKey(key: Key): boolean {
-  return key >= DEFINITIONS && (key < MARKS || key.startsWith(MARKS));
+  return key >= DEFINITIONS &&
+    (key < CHECK_MARKS || key.startsWith(CHECK_MARKS));
 }
 
 /** True for an entry or a doubt of an index, but not for a flaw. */
@@ -93,7 +89,7 @@ export function isEntryKey(key: Key): boolean {
 }
 
 function isFlawKey(key: Key): boolean {
-  return key.startsWith(ENTRIES) && key[ENTRY_HEAD_BYTES] === FLAW_MARK;
+  return key.startsWith(ENTRIES) && key[ENTRY_HEAD_BYTES] === FLAW_SIGN;
 }
 
 /** The keys that begin with a prefix. For the prefix of an index, these are its records. */
@@ -162,7 +158,7 @@ export function recordKeyOfEntry(entry: Key, place: IndexPlace): Key {
 export function flawPrefixOf(
   { id, tenantPrefix = "" }: Omit<IndexPlace, "index">,
 ): Key {
-  return entryKey(id, FLAW_MARK + tenantPrefix);
+  return entryKey(id, FLAW_SIGN + tenantPrefix);
 }
 
 /** What the keys of an index's doubts begin with. */
@@ -172,10 +168,15 @@ export function doubtPrefixOf(
   return DOUBTS + encodeId(id) + tenantPrefix;
 }
 
+/**
+ * The key of an index's `CheckMark`. It stores the revision at which a client has found that the
+ * upgrades leave the entries of older records as they are, so that other clients needn't check
+ * these doubts again.
+ */
 export function markKeyOf(
   { id, tenantPrefix = "" }: Omit<IndexPlace, "index">,
 ): Key {
-  return MARKS + encodeId(id) + tenantPrefix;
+  return CHECK_MARKS + encodeId(id) + tenantPrefix;
 }
 
 /** The entries, flaws, doubts and marks with an id, by default with any id. */
@@ -194,7 +195,7 @@ export function rangeWithIdOf(key: Key): Range {
  * other keys of the same sort.
  */
 export function tenantOfEntry(key: Key): { prefix: Key; keys: Range } {
-  const start = ENTRY_HEAD_BYTES + (isFlawKey(key) ? FLAW_MARK.length : 0);
+  const start = ENTRY_HEAD_BYTES + (isFlawKey(key) ? FLAW_SIGN.length : 0);
   const end = key.indexOf("/", start) + 1 || key.length;
   return {
     prefix: key.slice(start, end),

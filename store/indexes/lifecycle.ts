@@ -8,25 +8,14 @@
  *                failed
  * ```
  *
- * An index can have millions of entries, so they are added and deleted in _steps_ of bounded size.
- * A step here is the work of one command, however often that command pauses. The progress is stored
- * in keys, so the work goes on after a restart, a snapshot or a restore.
- *
- * 1. `create` stores the definition with a free _id_, a small number that the keys of all its
- *    entries have (`layout.ts`). It makes the first step, which is the only one for a small index.
- * 2. The leader proposes the other steps (`cluster/group/index_steps.ts`). Each runs `advance`,
- *    which indexes the next records (`build.ts`), until the index is ready or has failed.
- * 3. `drop` deletes the definition, in any state. Unless the index has failed, `drop` also makes
- *    the first step of deleting the entries.
- * 4. The entries that a drop or a failed build leaves are _discarded_. `advance` deletes them, and
- *    only then is their id free again.
+ * An index can have millions of entries, so they are added and deleted in _index steps_: commands
+ * of bounded size, each of which may pause many times. The leader proposes them
+ * (`cluster/group/index_steps.ts`). The progress is stored in keys, so the work goes on after a
+ * restart, a snapshot or a restore.
  *
  * Writes keep an index up to date from the first step on. But until the build has reached a record,
  * a write can take that record's unique value, and the build then fails. A write prevents that by
  * naming the index in `requiredIndexes`, as the puts of collections do.
- *
- * Each tenant _inherits_ an index from a declaration. One tenant's bad record must not fail the
- * build for all tenants, so the build stores a _flaw_ among the entries, and goes on (`flaws.ts`).
  *
  * @module
  */
@@ -198,7 +187,8 @@ export class IndexLifecycle implements IndexWork {
 
   /**
    * Creates the indexes that neither exist nor are inherited, all in one revision. Returns the
-   * definitions of all `indexes`, or an error if nothing was changed because of a limit.
+   * definitions of all `indexes`, or an error if nothing was changed because of a limit. It makes
+   * the first step of each build, which is the only one for a small index.
    */
   *create(
     { indexes, tracksDoubts, wordsVersion }: CreateIndexesRequest,
@@ -230,7 +220,10 @@ export class IndexLifecycle implements IndexWork {
     );
   }
 
-  /** Drops an index that exists. The same index can be created again at once, with another id. */
+  /**
+   * Drops an index that exists. The same index can be created again at once, with another id.
+   * Unless the index has failed, it also makes the first step of deleting the entries.
+   */
   *drop({ index, id, state }: StoredIndex): Steps<void> {
     const revision = this.#store.mvcc.revision + 1;
     this.#definitions.delete(index, revision);
@@ -430,7 +423,10 @@ export class IndexLifecycle implements IndexWork {
     if (after.state === "failed") this.#discard(after.id, revision);
   }
 
-  /** Leaves the entries with an id to later steps, which delete them. */
+  /**
+   * Leaves the entries with an id to later steps, which delete them. Only then is the id free
+   * again.
+   */
   #discard(id: number, revision: number): void {
     this.#store.writer.add(discardedKey(id), revision);
     this.#discarded.set(id, revision);

@@ -1,7 +1,7 @@
 /**
- * The key index is a log-structured merge tree (`tree.ts`). A _run_ is one of its older layers,
- * stored on disk as a B-tree. `Layer` in `layer.ts` documents the reads. The merge that makes a run
- * appends segments on the right, and the merge that consumes the run frees its pages from the left.
+ * A run (`layer.ts`): a B-tree on disk, whose inner nodes `branch.ts` describes. The merge that
+ * makes a run appends segments on the right, and the merge that consumes the run frees its pages
+ * from the left.
  *
  * ```text
  *   branch                  ┌──────┴──────┐
@@ -9,19 +9,9 @@
  *   leaves               a  c  f       k  p  t
  * ```
  *
- * The leaves have the _items_: the keys with their versions. The older versions of a long history
- * are in separate _overflow pages_. A _segment_ is a branch of the lowest level, with about 64
- * leaves and two Bloom filters, for keys and for prefixes (`bloom_filter.ts`). So an insert, and
- * its check of a unique index, rarely read a leaf. These segments are unrelated to the journal's.
- *
- * A branch has a _fence_ for each child: the key at which the child's range begins. It also has a
- * _summary_ of the items below each child. `addedKeys` is the number of keys that they create, less
- * the number that they delete. `effectiveItems` counts the items whose key exists before or after
- * this run's changes, and `revision` is the revision of the newest version.
- *
- * Sizes are in _logical bytes_, which are counted before any compression. A _horizon_ says which
- * versions nobody can read any more after a compaction, so that a merge may drop them: the versions
- * replaced up to its `revision`, and the tombstones whose rows are removed, up to `deletePosition`.
+ * A _segment_ of a run is a branch of the lowest level, with about 64 leaves and two Bloom filters,
+ * for keys and for prefixes (`bloom_filter.ts`). So an insert, and its check of a unique index,
+ * rarely read a leaf.
  *
  * @module
  */

@@ -2,40 +2,15 @@
  * A sorted map of keys to their versions, on disk: a log-structured merge tree (O'Neil, Cheng,
  * Gawlick and O'Neil, "The Log-Structured Merge-Tree", 1996) with tiers of runs. The key index
  * (`../key_index/key_index.ts`) has two such trees. This module takes the writes, and schedules the
- * merges. `tree_reader.ts` does the reads.
- *
- * A _layer_ has the changes of one period: a _memtable_ in memory, or a _run_ on disk. A
- * _tombstone_ is the version of a delete. A version is _obsolete_, or behind the _horizon_, once a
- * compaction has made it unreadable. _Logical bytes_ are the size of versions before compression.
- * A merge writes its output in key order, one _segment_ of leaves at a time, and its _boundary_ is
- * the key that it has reached (`merge.ts`).
+ * merges. `tree_reader.ts` does the reads, `layer.ts` defines memtables and runs, and `version.ts`
+ * the horizon, behind which a version is obsolete.
  *
  * ```text
  *   write ─▶ memtable ──flush──▶ run, run, run, run ──merge──▶ larger run ─▶ …
  *               └─▶ its log, which a start replays
  * ```
  *
- * A tree does nothing by itself. The key index drives it:
- *
- * 1. `add` writes a version to the _active_ memtable and its log. It also puts every running merge
- *    in _debt_, by three bytes for each written byte.
- * 2. `plan` _freezes_ a full memtable, and begins its _flush_: a merge with that memtable as its
- *    only input. A new memtable takes the writes. Only one flush runs at a time.
- * 3. `mergeStep` advances a merge. Before a writer goes on, such steps must pay all debts (after
- *    Sears and Ramakrishnan, "bLSM", 2012). So each merge ends before its tier is full again, and
- *    no write waits for a whole merge. Merges also work ahead in the background. There, they fill
- *    SQLite's write-ahead log only up to its limit, and wait while a reader holds up checkpoints.
- * 4. When a merge ends, its output replaces its inputs, and further merges may begin.
- *
- * A merge of runs joins neighbours, and drops obsolete versions. These rules begin such a merge:
- *
- * - All layers: when half of the tree is obsolete, or when the key index asks for a _purge_, so
- *   that no trace of deleted keys is left. This rule waits until no merge runs.
- * - Otherwise, the newest runs: when reads have spent about the time of their merge on skipping
- *   tombstones (as with the seeks of LevelDB 1.23). For this rule and the first, `plan` freezes the
- *   memtable even if it isn't full, and the merge begins when that flush ends (`#dueRuns`).
- * - About four runs of similar size: if there are such runs when a merge ends.
- * - Runs of unequal size: at `consolidate`, while few keys change, so that reads search fewer runs.
+ * A tree does nothing by itself: its owner calls `plan` and `mergeStep`.
  *
  * A merge needs no room for a second copy. Only a memtable is stored twice during its flush, so
  * memtables get smaller as the disk fills. On a full disk, all layers are merged as soon as about a
@@ -111,6 +86,17 @@ export function emptyTree(logNumber: number): TreeState {
   };
 }
 
+/**
+ * A merge of runs joins neighbours, and drops obsolete versions. These rules begin such a merge:
+ *
+ * - All layers: when half of the tree is obsolete, or when the key index asks for a _purge_, so
+ *   that no trace of deleted keys is left. This rule waits until no merge runs.
+ * - Otherwise, the newest runs: when reads have spent about the time of their merge on skipping
+ *   tombstones (as with the seeks of LevelDB 1.23). For this rule and the first, `plan` freezes the
+ *   memtable even if it isn't full, and the merge begins when that flush ends (`#dueRuns`).
+ * - About four runs of similar size: if there are such runs when a merge ends.
+ * - Runs of unequal size: at `consolidate`, while few keys change, so that reads search fewer runs.
+ */
 export class Tree implements TreeFigures {
   readonly reader: TreeReader;
   readonly #context: MergeContext;
@@ -201,7 +187,8 @@ export class Tree implements TreeFigures {
 
   /**
    * Adds the next version of a key, whose revision must be the highest in the tree. `existed` says
-   * whether the key existed before; all counts rely on it.
+   * whether the key existed before; all counts rely on it. It also puts every running merge in
+   * _debt_, by three bytes for each written byte.
    */
   add(version: KeyVersion, existed: boolean): void {
     const { key } = version;
@@ -229,7 +216,11 @@ export class Tree implements TreeFigures {
     this.#context.file.changed();
   }
 
-  /** Begins a flush if the memtable has reached this size, or if tombstones cost too much. */
+  /**
+   * Begins a flush if the memtable has reached this size, or if tombstones cost too much. It
+   * _freezes_ the memtable, which becomes the only input of a merge, and a new memtable takes the
+   * writes. Only one flush runs at a time.
+   */
   plan(memtableBytesMax: number): void {
     if (this.#frozen !== null) return;
     const logBytes = (this.#log.end - this.#activePage) * LOG_PAGE_LEAVES *
@@ -274,7 +265,14 @@ export class Tree implements TreeFigures {
     return this.#merges.some(({ debt }) => debt > 0);
   }
 
-  /** Advances a merge by one short step. A merge must be running. */
+  /**
+   * Advances a merge by one short step. A merge must be running.
+   *
+   * Before a writer goes on, such steps must pay all debts (after Sears and Ramakrishnan, "bLSM",
+   * 2012). So each merge ends before its tier is full again, and no write waits for a whole merge.
+   * Merges also work ahead in the background. There, they fill SQLite's write-ahead log only up to
+   * its limit, and wait while a reader holds up checkpoints.
+   */
   mergeStep(): void {
     this.#segment ??= this.#writeSegment();
     if (this.#segment.next().done) this.#segment = null;

@@ -114,7 +114,7 @@ function* deleteIfSmall(
   // The costs are in `budget` now, so this loop uses `stepBudget`, which only says when to pause.
   for (const [at, record] of found.entries()) {
     if (keys.stepBudget.meter(WORK.row)) yield;
-    keys.deleteRecord(record, revision, { oldParsed: parsed[at] });
+    keys.deleteFound(record, revision, { oldParsed: parsed[at] });
     // The _upkeep_ makes the entries of indexes follow the delete.
     if (keys.hasUpkeep) yield* keys.finishUpkeep();
   }

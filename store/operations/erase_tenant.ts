@@ -1,13 +1,13 @@
 /**
- * `eraseTenant` deletes a bounded part of everything that a tenant has. A _step_ here is one such
- * command, and the client repeats the command while its result has `more`.
+ * `eraseTenant` deletes a bounded part of everything that a tenant has. The client repeats the
+ * command, one batch at a time, while its result has `more`.
  *
  * An erase goes through the kinds of state in three phases: jobs, data and indexes
- * (`store/state_kind.ts`). It has no cursor: each step begins again with the first kind. So the
- * last step also deletes any state that clients have added during the erase, such as the settings
+ * (`store/state_kind.ts`). It has no cursor: each batch begins again with the first kind. So the
+ * last batch also deletes any state that clients have added during the erase, such as the settings
  * of a queue. Afterwards, the tenant is empty.
  *
- * The first step also closes the tenant's name, so that the tenant takes no new keys or jobs
+ * The first batch also closes the tenant's name, so that the tenant takes no new keys or jobs
  * (`store/deletes/closed_tenants.ts`). `closeTenant` does only that, and `reopenTenant` opens the
  * name again.
  *
@@ -56,7 +56,7 @@ export const ERASE_TENANT: CommandDefinition<
     const { kinds, compactor, keys, mvcc, closedTenants } = store;
     const prefix = `${tenant}/`;
     const { revision } = mvcc;
-    const erased = yield* eraseStep(prefix, kinds);
+    const erased = yield* eraseBatch(prefix, kinds);
     closedTenants.close(prefix, {
       isFinished: !erased.more,
       hasDeleted: mvcc.revision > revision,
@@ -108,7 +108,7 @@ function checkTenant(request: EraseTenantRequest): void {
   );
 }
 
-function* eraseStep(prefix: Key, kinds: readonly StateKind[]): Steps<Erased> {
+function* eraseBatch(prefix: Key, kinds: readonly StateKind[]): Steps<Erased> {
   let deleted = 0;
   for (const phase of ERASE_PHASES) {
     for (const { erase } of kinds) {

@@ -19,12 +19,7 @@
  * ```
  *
  * `keep` lets a request change just the TTL or the lease. `touch` is like `keep`, but its result
- * has no value, so it needs no permission to read the key. A `lease` here is the id of a lease, or
- * the encoded deadline of a key with a TTL (`proto/formats/deadline.ts`).
- *
- * Decimal numbers must be in canonical form, as in Redis: no `+`, no `-0`, no leading zeros and no
- * whitespace. This way, equal numbers have equal values, and other text isn't mistaken for a
- * counter.
+ * has no value, so it needs no permission to read the key.
  *
  * @module
  */
@@ -282,7 +277,13 @@ function appended(
 
 // ------------------------------------------------------------------ numbers
 
-/** The number that the bytes encode, or null. */
+/**
+ * The number that the bytes encode, or null.
+ *
+ * Decimal numbers must be in canonical form, as in Redis: no `+`, no `-0`, no leading zeros and no
+ * whitespace. This way, equal numbers have equal values, and other text isn't mistaken for a
+ * counter.
+ */
 function decode(
   bytes: Uint8Array,
   encoding: ModifyRequestEncoding,

@@ -50,7 +50,7 @@ export const PUT: OperationDefinition<PutRequest> = {
       const previous = entries[0] ?? null;
       const result = { type: "put", revision, version, previous } as const;
       if (!request.returnCreateRevision) return withDeferred(result, deferred);
-      const { createRevision } = execution.mvcc.record(request.key)!;
+      const { createRevision } = execution.mvcc.newest(request.key)!;
       return withDeferred({ ...result, createRevision }, deferred);
     };
   },

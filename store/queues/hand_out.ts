@@ -1,32 +1,15 @@
 /**
  * Decides which ready messages go to which listeners at the end of a log entry. It looks only at
- * each message's "head", the small part that stays in memory (`head.ts`). Messages go in the order
- * of their priorities, and then of their "turns", which are numbers from the store's sequence. Each
- * message goes to the listener that holds the fewest.
+ * their heads (`head.ts`). Messages go in the order of their priorities, and then of their turns.
+ * Each message goes to the listener that holds the fewest.
  *
- * A listener's "credits" say how many messages it gets for its handlers, usually one for each. Free
- * handlers are served before any listener "prefetches": takes messages that must wait there for a
- * handler. A paused queue hands out nothing, and a queue with a rate limit no more than that allows
- * (`rate_window.ts`).
+ * Free handlers are served before any listener prefetches. A paused queue hands out nothing, and a
+ * queue with a rate limit no more than that allows (`rate_window.ts`).
  *
- * A "suspect" is a message whose listeners were lost four times: their leases ended while they held
- * it. So it may be what crashes them. When its turn comes, it is "isolated", and runs alone on an
+ * A _suspect_ is a message whose listeners were lost four times: their leases ended while they held
+ * it. So it may be what crashes them. When its turn comes, it is _isolated_, and runs alone on an
  * empty listener: if that listener is lost too, the store knows which message to blame. At most
- * half of the listeners do so at once, while the others skip the suspects. The first of these rules
- * that applies decides about the suspect:
- *
- * 1. If the least busy listener is empty, and one more listener may isolate, it gets the suspect.
- * 2. If a listener already isolates a suspect, the suspects wait, and other messages pass them.
- * 3. For two seconds, the suspects wait likewise, and the least busy listener "drains": it gets
- *    nothing, so that it can become empty.
- * 4. After that, the suspect gets a free handler as soon as there is one, and runs beside the
- *    messages that the listener still holds. That listener gets nothing new while the suspect runs,
- *    and the suspect is blamed if the listener is lost (`listeners.ts`). In a busy queue with long
- *    jobs, a message that crashes its listeners would otherwise never be blamed, and would crash
- *    them for ever.
- *
- * Before cluster version 14, a message with two or three losses is an "early suspect". It follows
- * the first three rules, but runs like any message after the two seconds.
+ * half of the listeners do so at once, while the others skip the suspects.
  *
  * The work grows with the messages that are handed out, not with the backlog or the listeners.
  *
@@ -262,8 +245,21 @@ class Plan {
   }
 
   /**
-   * Assigns the suspect whose turn has come, or else skips all suspects for the rest of this plan,
-   * by the four rules in the opening comment. `listener` is the least busy listener with room.
+   * Assigns the suspect whose turn has come, or else skips all suspects for the rest of this plan.
+   * `listener` is the least busy listener with room. The first rule that applies decides:
+   *
+   * 1. If the least busy listener is empty, and one more listener may isolate, it gets the suspect.
+   * 2. If a listener already isolates a suspect, the suspects wait, and other messages pass them.
+   * 3. For two seconds, the suspects wait likewise, and the least busy listener "drains": it gets
+   *    nothing, so that it can become empty.
+   * 4. After that, the suspect gets a free handler as soon as there is one, and runs beside the
+   *    messages that the listener still holds. That listener gets nothing new while the suspect
+   *    runs, and the suspect is blamed if the listener is lost (`listeners.ts`). In a busy queue
+   *    with long jobs, a message that crashes its listeners would otherwise never be blamed, and
+   *    would crash them for ever.
+   *
+   * Before cluster version 14, a message with two or three losses is an "early suspect". It follows
+   * the first three rules, but runs like any message after the two seconds.
    */
   #placeSuspect(listener: ListenerLoad, head: Head): void {
     const { state, listeners } = this.#queue;

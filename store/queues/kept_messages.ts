@@ -8,16 +8,6 @@
  *   removed
  * ```
  *
- * A message has three parts. Its _head_ stays in memory (`head.ts`), its _body_ has the value, and
- * its _note_ has the result and the progress. In the head of a completed message, `dueAtMs` is the
- * time of the completion, and `keptUntilMs` is 0 in the second stage. `isResultOnly` marks the
- * first stage without `keep`. `idFollowsKeep` means that the sender has chosen the id, but nobody
- * has chosen `keepIdMs`, the time for which the id stays in use after the completion.
- *
- * A message skips the first stage if it has no result and its queue has no `keep`. It skips the
- * second stage if the store has chosen its id, or if its `keepIdMs` has passed. With `keep`, there
- * is a second stage only if somebody has chosen a `keepIdMs`. So most messages are removed at once.
- *
  * A result stays even without `keep`, because a quick job ends before its program asks for the
  * result. A later `keep` doesn't affect such a result. Quotas ignore results up to an allowance, so
  * that this default doesn't fill a small database. The price: a shard can exceed its quota by
@@ -96,7 +86,14 @@ export class KeptMessages {
     this.#stepBudget = parts.stepBudget;
   }
 
-  /** Keeps a running message as completed, keeps only its result or its id, or removes it. */
+  /**
+   * Keeps a running message as completed, keeps only its result or its id, or removes it.
+   *
+   * A message skips the first stage if it has no result and its queue has no `keep`. It skips the
+   * second stage if the store has chosen its id, or if its `keepIdMs` has passed. With `keep`,
+   * there is a second stage only if somebody has chosen a `keepIdMs`. So most messages are removed
+   * at once.
+   */
   complete(
     queue: QueueIndex,
     head: Head,

@@ -215,7 +215,7 @@ export class QueueWriter {
     value: Uint8Array = NO_BYTES,
     lease: LeaseOrDeadline = 0n,
   ): void {
-    if (this.mvcc.record(key)?.modRevision === this.#revision) this.begin();
+    if (this.mvcc.newest(key)?.modRevision === this.#revision) this.begin();
     this.#keys.put({ key, value, lease }, this.#revision);
     this.#keys.stepBudget.spend(WORK.row);
   }
@@ -225,7 +225,7 @@ export class QueueWriter {
     const record = this.mvcc.find(key);
     if (record === undefined) return false;
     if (record.modRevision === this.#revision) this.begin();
-    this.#keys.deleteRecord(record, this.#revision);
+    this.#keys.deleteFound(record, this.#revision);
     return true;
   }
 }

@@ -5,35 +5,6 @@
  * It is only a cache, of the listeners' keys and capacities and of the running messages. Its
  * answers must not depend on anything else, because a replica that has restarted begins without it.
  *
- * - A message's _head_ is the small part of it that stays in memory (`head.ts`). The head of a
- *   running message names its listener as its `holder`.
- * - A _suspect_ is a message whose listeners were lost several times, so it may be what crashes
- *   them. A listener _isolates_ a suspect by getting no further message while it holds the suspect.
- *   The suspect's head then has `isAlone`.
- * - A listener for all tenants divides its handlers among the shards. Its _capacity_ in a shard is
- *   how many messages it wants to hold from that shard, counted in _credits_ (`capacities.ts`).
- *
- * The class keeps the facts, and a _load_ for each listener, which is derived from the facts.
- * `file`, `unfile` and `setCapacity` change the facts at once, but only mark the load as stale. One
- * hand-out (`hand_out.ts`) uses the loads like this:
- *
- * 1. `refresh` computes each stale load anew from the facts.
- * 2. `leastBusy` names a listener, and the hand-out chooses messages for that listener.
- * 3. `plan` or `planAlone` adds these _planned_ messages to the load, so that the next choice sees
- *    them. Or `setAside` hides a listener for the rest of the hand-out. Then the hand-out repeats
- *    from step 2.
- * 4. The store carries out the plan, and `message_heads.ts` calls `file` for each message.
- *
- * Step 3 changes no fact, and marks the load as stale. So the next `refresh` forgets the plan, and
- * no message counts twice. A load gives its listener this room:
- *
- * ```text
- *   isolates a suspect              none
- *   else held < credits             "handler"
- *   else held < credits + prefetch  "prefetch"
- *   else                            none
- * ```
- *
  * @module
  */
 
@@ -72,7 +43,17 @@ interface Entry extends Mutable<ListenerLoad> {
   isStale: boolean;
 }
 
-/** Where a listener can put a message: on a free handler, or among its prefetched messages. */
+/**
+ * Where a listener can put a message: on a free handler, or among its prefetched messages. A load
+ * gives its listener this room:
+ *
+ * ```text
+ *   isolates a suspect              none
+ *   else held < credits             "handler"
+ *   else held < credits + prefetch  "prefetch"
+ *   else                            none
+ * ```
+ */
 export type Room = "handler" | "prefetch";
 type Position = Pick<ListenerLoad, "held" | "rank">;
 
@@ -80,6 +61,14 @@ const byLoad = (a: Position, b: Position) => a.held - b.held || a.rank - b.rank;
 
 const NO_HEADS: ReadonlySet<Head> = new Set();
 
+/**
+ * Keeps the facts, and a _load_ for each listener, which is derived from the facts. `file`,
+ * `unfile` and `setCapacity` change the facts at once, but only mark the load as stale.
+ *
+ * `plan`, `planAlone` and `setAside` change a load during a hand-out, so that its next choice sees
+ * their effect. They change no fact, and mark the load as stale. So the next `refresh` forgets the
+ * plan, and no message counts twice.
+ */
 export class ListenerLoads {
   /** The running messages, by the name of their listener. */
   readonly #held = new Map<string, Set<Head>>();

@@ -3,35 +3,8 @@
  * hands ready messages to the listeners that `hand_out.ts` chooses. So the commit that enqueues a
  * message, or completes the previous one, also claims it, and listeners neither poll nor compete.
  *
- * A listener is a key that is attached to a lease. It is "lost" when that lease ends. Its "stream"
- * is the call of `Listen` that sends it its messages, and is named by a random number. A listener
- * for all tenants can also set a "capacity": how many messages it wants to hold at once in this
- * shard (`capacities.ts`).
- *
- * A listener is "active" or "stopped". A stopped listener has the concurrency 0, and gets no new
- * messages, but can still `report` on and `finish` the messages that it holds. These methods change
- * a listener's state:
- *
- * | Method              | Cause                    | Afterwards | Takes back the messages that |
- * | ------------------- | ------------------------ | ---------- | ---------------------------- |
- * | `listen`            | a stream begins          | active     | a split has made foreign     |
- * | `pause`             | the stream has ended     | stopped    | the stream hasn't sent       |
- * | `stop`              | the program asks for it  | stopped    | the program hasn't started   |
- * | `stop` with `leave` | the program asks for it  | removed    | the listener holds           |
- * | `lose`              | the lease has ended      | removed    | the listener holds           |
- *
- * `listen` takes messages back only from a listener for all tenants. After a restore or a split,
- * `removeAll` also removes listeners, which must hold no messages by then.
- *
- * Each message goes back with a reason (`Release` in `messages.ts`), and usually becomes ready
- * again. Only the last two rows can count the delivery as an attempt: `leave` for the started
- * messages, and `lose` for all. `lose` also blames at most one message for a crash
- * (`culpritAmong`). A message dies after too many crashes.
- *
- * A "head" is the part of a message that stays in memory. Its "holder" is the listener that has the
- * message, and is "shared" if it listens to the declaration for all tenants. A "suspect" is a
- * message whose listeners were lost so often that it may be what crashes them. A suspect is
- * "isolated" (`isAlone`) if its listener gets no further message while the suspect runs.
+ * A listener is a key that is attached to a lease. It is _lost_ when that lease ends. Its _stream_
+ * is the call of `Listen` that sends it its messages, and is named by a random number.
  *
  * @see docs/decisions.md#the-store-hands-out-the-messages-of-queues
  * @module
@@ -148,6 +121,23 @@ function culpritAmong(
   return suspect.hasStarted || !suspect.hasSharedHolder ? suspect : undefined;
 }
 
+/**
+ * A listener is "active" or "stopped". A stopped listener has the concurrency 0, and gets no new
+ * messages, but can still `report` on and `finish` the messages that it holds. These methods change
+ * a listener's state:
+ *
+ * | Method              | Cause                    | Afterwards | Takes back the messages that |
+ * | ------------------- | ------------------------ | ---------- | ---------------------------- |
+ * | `listen`            | a stream begins          | active     | a split has made foreign     |
+ * | `pause`             | the stream has ended     | stopped    | the stream hasn't sent       |
+ * | `stop`              | the program asks for it  | stopped    | the program hasn't started   |
+ * | `stop` with `leave` | the program asks for it  | removed    | the listener holds           |
+ * | `lose`              | the lease has ended      | removed    | the listener holds           |
+ *
+ * Each message goes back with a reason (`Release` in `messages.ts`), and usually becomes ready
+ * again. Only the last two rows can count the delivery as an attempt: `leave` for the started
+ * messages, and `lose` for all.
+ */
 export class Listeners {
   readonly #index: MessageIndex;
   readonly #writer: QueueWriter;
@@ -176,7 +166,10 @@ export class Listeners {
       .map((name) => limitsOf(name, readListener(mvcc, base, name)!));
   }
 
-  /** Adds or replaces a listener. Its lease must exist. */
+  /**
+   * Adds or replaces a listener. Its lease must exist. It takes messages back only from a listener
+   * for all tenants.
+   */
   *listen({ request, stream }: Listen): Steps<void> {
     const { lease, concurrency, prefetch = 0, holder } = request;
     const since = this.#index.nextSequence();

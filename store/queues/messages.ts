@@ -12,41 +12,11 @@
  * ```
  *
  * Messages with the same ordering key run one after the other: all but the first are blocked. A
- * message skips `blocked` and `delayed` if it has nothing to wait for. These files move it on:
+ * message skips `blocked` and `delayed` if it has nothing to wait for.
  *
- * ```text
- *   queues.ts            becomeDue                  delayed to ready, by a timer
- *                        deliver                    ready to running, at the end of a log entry
- *   listeners.ts         complete, fail, takeBack   a finish ends the delivery
- *                        release, takeBack          the store takes a message from its listener
- *   change_messages.ts   promote, retry, cancel,    a program or an operator changes messages
- *                        remove, clear
- * ```
- *
- * An enqueue with `rerun` may name the id of a running message. The new message is then blocked as
- * that message's _rerun_. So is any enqueue with the id of a cancelled message that still runs.
- * When a delivery ends, these rules apply in order:
- *
- * 1. If `succeed` has made the success final while the handler still ran, the delivery counts as
- *    completed, even if it then fails or its listener is lost. But `clear` just removes it.
- * 2. If the message has a rerun, the rerun replaces the message, however the delivery has ended.
- * 3. A cancelled message is removed, however the delivery has ended.
- * 4. Otherwise, a completed message goes to `kept_messages.ts`. A failed message waits for its
- *    retry, or dies if it has no retry left or its listener gives up. A released message is ready
- *    again at its former place, or dies after `CRASHES_MAX` crashes.
- *
- * A message has three parts (`proto/entry.proto`). Its _body_ is what the enqueue wrote, such as
- * the payload. Its _note_ has the errors, the progress and the result that handlers have reported.
- * Its _head_ is the small, changing rest, which stays in memory. Among the fields of a head:
- *
- * - `turn` sorts the ready messages of one priority, and `arrival` sorts the messages that wait for
- *   one ordering key. Both are numbers from the store's sequence.
- * - `attempts` counts the deliveries that have ended without a completion, unless the message was
- *   taken back as unstarted. `failures` counts the failed deliveries that have used up a retry.
- * - `losses` counts the listeners that were lost while they held the message, since its last
- *   failure. After several losses, the message is _isolated_ (`isAlone`): its listener gets no
- *   further message while it runs. `crashes` counts the losses that are blamed on the message.
- * - `hasSharedHolder` is true if the message's listener serves the queues of all tenants.
+ * A message has three parts, whose fields `proto/entry.proto` explains. Its _body_ is what the
+ * enqueue wrote, such as the payload. Its _note_ has the errors, the progress and the result that
+ * handlers have reported. Its head (`head.ts`) is the rest.
  *
  * @module
  */
@@ -122,6 +92,20 @@ export interface MessagesNeeds {
   readonly topics: Pick<Topics, "add">;
 }
 
+/**
+ * When a delivery ends, these rules apply in order:
+ *
+ * 1. If `succeed` has made the success final while the handler still ran, the delivery counts as
+ *    completed, even if it then fails or its listener is lost. But `clear` just removes it.
+ * 2. If the message has a rerun, the rerun replaces the message, however the delivery has ended.
+ * 3. A cancelled message is removed, however the delivery has ended.
+ * 4. Otherwise, a completed message goes to `kept_messages.ts`. A failed message waits for its
+ *    retry, or dies if it has no retry left or its listener gives up. A released message is ready
+ *    again at its former place, or dies after `CRASHES_MAX` crashes.
+ *
+ * In a head, `attempts` counts the deliveries that have ended without a completion, unless the
+ * message was taken back as unstarted. `losses` counts only since the message's last failure.
+ */
 export class Messages {
   readonly #index: MessageIndex;
   readonly #writer: QueueWriter;
@@ -149,7 +133,13 @@ export class Messages {
 
   // ---------------------------------------------------------------- waiting messages
 
-  /** Adds a message, unless its id is taken and the request lacks `rerun`. */
+  /**
+   * Adds a message, unless its id is taken and the request lacks `rerun`.
+   *
+   * An enqueue with `rerun` may name the id of a running message. The new message is then blocked
+   * as that message's _rerun_. So is any enqueue with the id of a cancelled message that still
+   * runs.
+   */
   enqueue(request: EnqueueRequest): EnqueueResponse {
     const { id, rerun = false } = request;
     const queue = this.#index.open(request.queue);

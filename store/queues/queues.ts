@@ -1,40 +1,15 @@
 /**
  * The queues of a store. This module connects their parts, runs their timers, and hands out
- * messages. `store.ts` drives it through each log entry in this order:
- *
- * 1. `runTimers` handles what has become due: delayed messages, kept messages and schedules. A
- *    queue also has a timer of its own, `state.wakeAtMs`, for work that has to wait, as at a rate
- *    limit. The time 0 means that this timer isn't set.
- * 2. The commands change queues. A transaction does so through `changeTogether`.
- * 3. `endEntry` _serves_ each queue that has changed: it hands the ready messages to listeners, and
- *    saves the queue's state, or _closes_ an unused queue, which removes it from the index.
- *
- * The lease of a listener can end before step 1, or in a command. In both cases, `followExpiries`
- * gives back the listener's messages before the next command.
- *
- * To _open_ a queue (`QueueChanges.open`) is to get it from the index, where it is added if
- * necessary, and to note it as changed. So a call of `open` has an effect even if its result isn't
- * used.
+ * messages. In a log entry, `runTimers` comes first, then the commands, and then `endEntry`. The
+ * lease of a listener can end before the timers, or in a command: see `followExpiries`.
  *
  * Messages have tables and an index of their own (`message_index.ts`), so a job takes no revision
  * and leaves no history. Listeners, schedules and settings change rarely, and are keys (`keys.ts`).
  * A queue is in the index for as long as it has a message, a key, or a delivery that counts against
  * the rate limit of its declaration.
  *
- * The terms of the parts:
- *
- * - A message's _head_ is its small, changing part, which stays in memory (`head.ts`). A
- *   `QueueIndex` has the heads and the state of one queue.
- * - A queue's _base_ is the prefix of all its keys.
- * - A _kept_ message is completed, but stays for a while with its result (`kept_messages.ts`).
- * - A _topic_ names an event for which a stream of this node waits (`topics.ts`).
- * - A declaration is a queue without messages. Its listeners get the messages that the tenants' own
- *   listeners don't take. A tenant's queue with such messages _lines up_: it waits for its turn
- *   among the other tenants (`tenant_lines.ts`).
- * - A listener of a declaration sets its _capacity_: how many messages it wants to hold at once in
- *   this shard (`capacities.ts`).
- * - A _sweep_ visits all queues of a declaration, a part in each log entry, after a change that may
- *   make these queues hand out or discard messages (`declarations.ts`).
+ * A declaration is a queue without messages. Its listeners get the messages that the tenants' own
+ * listeners don't take (`tenant_lines.ts`), and `declarations.ts` defines its sweeps.
  *
  * @module
  */
@@ -126,7 +101,10 @@ export class Queues {
   readonly #keys: Keys;
   readonly #index: MessageIndex;
   readonly #settings: StoredQueueSettings;
-  /** The queues that {@linkcode endEntry} will serve. */
+  /**
+   * The queues that {@linkcode endEntry} will serve. Its `open` adds a queue to the index if
+   * necessary, and notes it as changed, so that call has an effect even if its result isn't used.
+   */
   readonly #changes: QueueChanges;
   readonly #kept: KeptMessages;
   readonly #declarations: Declarations;
@@ -316,7 +294,9 @@ export class Queues {
 
   /**
    * Makes delayed messages ready, discards completed messages whose time is over, and wakes the
-   * queues that were held back until now. Then it lets the due schedules occur.
+   * queues that were held back until now. Then it lets the due schedules occur. For such waits, as
+   * at a rate limit, a queue has a timer of its own, `state.wakeAtMs`. The time 0 means that this
+   * timer isn't set.
    */
   *runTimers(): Steps<void> {
     const index = this.#index;
@@ -394,9 +374,9 @@ export class Queues {
   }
 
   /**
-   * Call after the last command of a log entry. In each queue that has changed, it discards the
-   * completed messages beyond the queue's bounds, and hands ready messages to listeners. During a
-   * restore it does neither, because a part of the queue may not be loaded yet.
+   * Call after the last command of a log entry. It _serves_ each queue that has changed: it
+   * discards the completed messages beyond the queue's bounds, and hands ready messages to
+   * listeners. During a restore it does neither, because a part of the queue may not be loaded yet.
    */
   *endEntry(entry: Entry & { isRestoring: boolean }): Steps<void> {
     const { nowMs } = this.writer;
@@ -472,8 +452,9 @@ export class Queues {
   }
 
   /**
-   * Saves a queue's state, with a timer for any trimming that is left. It closes an unused queue
-   * instead, unless a sweep or a rate limit still needs that state.
+   * Saves a queue's state, with a timer for any trimming that is left. It _closes_ an unused queue
+   * instead, which removes it from the index, unless a sweep or a rate limit still needs that
+   * state.
    */
   #saveOrClose(queue: QueueIndex): void {
     const { state } = queue;

@@ -2,14 +2,8 @@
  * Reads the queues of a store, for everything outside the store. Each method reads in one step, so
  * its result is consistent. Don't keep a reader between two steps: a snapshot replaces the store.
  *
- * Listeners, schedules and settings are keys, which begin with the _base_ of their queue
- * (`keys.ts`). Messages aren't keys: the _index of messages_ has each message's _head_ in memory,
- * with its state and its listener, and reads the rest from the disk (`message_index.ts`). A _rerun_
- * is a second message with the id of a running message, and waits for that message.
- *
- * A _group_ here is the tenants' queues that one declaration covers, whose counts `queue_groups.ts`
- * adds up. A message has a _shared holder_ if its listener listens to the declaration, and not to
- * the message's own queue.
+ * `keys.ts` describes the keys of queues, and `message_index.ts` the index of messages.
+ * `queue_groups.ts` adds up the counts of the tenants' queues that one declaration covers.
  *
  * While a long log entry is paused, `keys` hides its unfinished command, and the index of messages
  * doesn't. The index is consistent anyway, because no step ends in the middle of a message's

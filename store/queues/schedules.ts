@@ -3,27 +3,8 @@
  * the timer expires, the store enqueues that occurrence, and sets the timer to the first occurrence
  * after the present. So any number of missed occurrences becomes one message.
  *
- * To _wind_ a timer is to aim it at that next occurrence. `declare` winds the timer of a new
- * schedule, or of a schedule whose timing has changed. The timer of an interval is then _planned_,
- * and the timer of a cron expression is _unplanned_:
- *
- * | State     | Deadline | What ends the state                                                   |
- * | --------- | -------- | --------------------------------------------------------------------- |
- * | unplanned | none     | `plan` sets the timer to the time that the leader has computed        |
- * | planned   | yes      | `occur` enqueues and winds; without room, it makes the timer overdue  |
- * | overdue   | none     | `plan` enqueues and winds, if there is room                           |
- *
- * `plan` runs for the leader's command `planSchedules` (`cluster/group/schedule_planner.ts`). Only
- * the leader evaluates cron expressions, because replicas may have different time zone data, and
- * would diverge. If the leader can't compute a time, the timer is in a fourth state, _timeless_: it
- * has no deadline until a later `plan` gives it one.
- *
- * A timer becomes overdue if it expires while the quota or the disks are full. It then waits until
- * the leader sees room. Retries at fixed times would use up the disk space that is reserved for
- * deletes.
- *
- * The keys of a schedule and of its timer consist of the queue's "base", which is the prefix of all
- * its keys, one letter (`KIND`), and the name of the schedule.
+ * Only the leader evaluates cron expressions (`cluster/group/schedule_planner.ts`), because
+ * replicas may have different time zone data, and would diverge.
  *
  * @module
  */
@@ -166,6 +147,24 @@ export interface SchedulesNeeds {
   readonly closedTenants: { takesJobs(queue: Key): boolean };
 }
 
+/**
+ * To _wind_ a timer is to aim it at the next occurrence. `declare` winds the timer of a new
+ * schedule, or of a schedule whose timing has changed. The timer of an interval is then _planned_,
+ * and the timer of a cron expression is _unplanned_:
+ *
+ * | State     | Deadline | What ends the state                                                   |
+ * | --------- | -------- | --------------------------------------------------------------------- |
+ * | unplanned | none     | `plan` sets the timer to the time that the leader has computed        |
+ * | planned   | yes      | `occur` enqueues and winds; without room, it makes the timer overdue  |
+ * | overdue   | none     | `plan` enqueues and winds, if there is room                           |
+ *
+ * If the leader can't compute a time, the timer is in a fourth state, _timeless_: it has no
+ * deadline until a later `plan` gives it one.
+ *
+ * A timer becomes overdue if it expires while the quota or the disks are full. It then waits until
+ * the leader sees room. Retries at fixed times would use up the disk space that is reserved for
+ * deletes.
+ */
 export class Schedules {
   readonly unplanned: UnplannedTimers;
   readonly #writer: QueueWriter;

@@ -214,7 +214,7 @@ export class DoubtSearch {
       const { key, valueBytes, modRevision } = record;
       if (meter(workToRead(valueBytes))) yield;
       const value = source.values([record], source.point)[0]!;
-      const { kinds: [kind] } = yield* parseRecord(
+      const { doubtKinds: [kind] } = yield* parseRecord(
         [index],
         { key, value },
         meter,

@@ -22,23 +22,6 @@
  *   other groups     └──▶ begin ──▶ load … load ──▶ commit ────┘
  * ```
  *
- * The keys of a group are in one of three states, which `RestoreState` records:
- *
- * ```text
- *   state       isLoading   id              the group gets there by
- *   usable      false       any             `commit`, or `#discard`
- *   loading     true        the restore's   `begin` with a `revision`
- *   abandoned   true        empty           `cancel` with `failedId` (`#undo`), or a bad version
- * ```
- *
- * A new group is usable, and has no `RestoreState`. An abandoned group is empty and still hidden,
- * and accepts no further `load` until the next `begin`. `#discard` leaves a group empty and usable.
- * It runs for a `cancel` without `failedId`, and for a `begin` that replaces an unfinished restore.
- *
- * The store can't tell whether a `dkv restore` has died or is only slow. So `begin` discards any
- * unfinished restore of the same databases. Each restore has its own id, so further steps of the
- * discarded restore fail.
- *
  * A restore fails where it would leave a running voter less than its headroom of 32 MiB of disk, or
  * less than a tenth of the memory for messages, because a full node refuses the writes of all its
  * databases. The leader checks that (`cluster/group/batcher.ts`), unless the cluster has no other
@@ -72,7 +55,7 @@ import {
   type VersionView,
 } from "../rows.ts";
 import type { Mutable } from "../../base/encoding/protobuf.ts";
-import { recordOf, storedBytesOf } from "../versions/mvcc.ts";
+import { metaOf, storedBytesOf } from "../versions/mvcc.ts";
 import type { ClosedTenants } from "../deletes/closed_tenants.ts";
 import type { Compactor } from "../deletes/compactor.ts";
 import type { Leases } from "../deadlines/leases.ts";
@@ -99,7 +82,7 @@ export interface RestoreNeeds extends DerivationNeeds {
     Leases,
     "next" | "countKeys" | "restore"
   >;
-  readonly closedTenants: Pick<ClosedTenants, "marks">;
+  readonly closedTenants: Pick<ClosedTenants, "seals">;
   readonly kinds: readonly StateKind[];
   readonly users: Pick<Users, "apply" | "restore" | "databaseDeleted">;
   readonly catalogue: Pick<
@@ -152,6 +135,20 @@ export function changesCluster(step: RestoreStep): boolean {
     step.databases.length + step.users.length + step.secret.length > 0;
 }
 
+/**
+ * The keys of a group are in one of three states, which `RestoreState` records:
+ *
+ * ```text
+ *   state       isLoading   id              the group gets there by
+ *   usable      false       any             `commit`, or `#discard`
+ *   loading     true        the restore's   `begin` with a `revision`
+ *   abandoned   true        empty           `cancel` with `failedId` (`#undo`), or a bad version
+ * ```
+ *
+ * A new group is usable, and has no `RestoreState`. An abandoned group is empty and still hidden,
+ * and accepts no further `load` until the next `begin`. `#discard` leaves a group empty and usable.
+ * It runs for a `cancel` without `failedId`, and for a `begin` that replaces an unfinished restore.
+ */
 export class Restore {
   readonly #store: RestoreNeeds;
   /** Kept from one step to the next, because it decodes all definitions. */
@@ -208,6 +205,11 @@ export class Restore {
     }
   }
 
+  /**
+   * The store can't tell whether a `dkv restore` has died or is only slow. So `begin` discards any
+   * unfinished restore of the same databases. Each restore has its own id, so further steps of the
+   * discarded restore fail.
+   */
   #begin({ id, revision, databases }: StepOf<"begin">): Result {
     const { catalogue, mvcc, messageIndex, closedTenants } = this.#store;
     const { totals } = messageIndex.heads;
@@ -224,9 +226,9 @@ export class Restore {
       if (revision > REVISION_MAX) {
         return malformed(`revision ${revision} is above ${REVISION_MAX}`);
       }
-      // The "marks", keys that close erased tenants to new keys, don't count as data.
+      // The seals of erased tenants don't count as data.
       if (this.isLoading) earlier.add(this.state?.id);
-      else if (mvcc.size > closedTenants.marks) {
+      else if (mvcc.size > closedTenants.seals) {
         used.unshift(`${DEFAULT} has keys`);
       } else if (totals.unfinished + totals.completed > 0) {
         used.unshift(`${DEFAULT} has messages`);
@@ -386,23 +388,23 @@ export class Restore {
     let { lastRevision } = state;
     const { existingBytes, obsoleteBytes } = state;
     const sizes = { existingBytes, obsoleteBytes };
-    const records: KeyVersion[] = [];
+    const metas: KeyVersion[] = [];
     const visit = (row: VersionView) => {
       const { revision } = row;
       if (revision < lastRevision || revision >= state.revision) {
         throw outOfOrder(revision);
       }
       lastRevision = revision;
-      const record = recordOf(row, row.valueBytes);
-      if (isEntryKey(record.key)) {
+      const meta = metaOf(row, row.valueBytes);
+      if (isEntryKey(meta.key)) {
         throw malformedRestore("it has a row for the entry of an index");
       }
-      records.push(record);
+      metas.push(meta);
     };
     const position = mvcc.nextPosition;
     try {
       for (const block of placeBlocks(data, { position, visit })) {
-        yield* this.#index(records.splice(0), sizes);
+        yield* this.#index(metas.splice(0), sizes);
         rows.appendBlocks([block]);
       }
     } catch (error) {
@@ -432,25 +434,25 @@ export class Restore {
    *
    * @throws {DkvError} MALFORMED
    */
-  *#index(records: readonly KeyVersion[], sizes: LoadedSizes): Steps<void> {
+  *#index(metas: readonly KeyVersion[], sizes: LoadedSizes): Steps<void> {
     const { mvcc, stepBudget } = this.#store;
     const newest = new Map<Key, KeyVersion | undefined>();
-    for (const { key } of records) {
+    for (const { key } of metas) {
       if (stepBudget.meter(WORK.row)) yield;
-      newest.set(key, mvcc.record(key));
+      newest.set(key, mvcc.newest(key));
     }
-    for (const record of records) {
-      const { key, modRevision, version } = record;
+    for (const meta of metas) {
+      const { key, modRevision, version } = meta;
       const old = newest.get(key);
       if (old?.modRevision === modRevision) throw outOfOrder(modRevision);
-      mvcc.load(record, old);
-      newest.set(key, record);
+      mvcc.load(meta, old);
+      newest.set(key, meta);
       if (old !== undefined && old.version > 0) {
         sizes.existingBytes -= storedBytesOf(old);
         sizes.obsoleteBytes += storedBytesOf(old);
       }
-      if (version > 0) sizes.existingBytes += storedBytesOf(record);
-      else sizes.obsoleteBytes += storedBytesOf(record);
+      if (version > 0) sizes.existingBytes += storedBytesOf(meta);
+      else sizes.obsoleteBytes += storedBytesOf(meta);
     }
   }
 

@@ -11,19 +11,6 @@
  *   place   1 ─── only on the disk ───┬─── cached ───▶      ENDED_PLACE ─── ended ───▶
  * ```
  *
- * `sessions.ts` calls the methods in this order for a write:
- *
- * 1. `find` takes the session from the cache, or decodes its row. It doesn't cache the session.
- * 2. `touch` caches the session, gives it the next place, and marks it as _dirty_.
- * 3. The caller changes the session, and calls `resize` if the size of its results has changed.
- * 4. At the end of the log entry, `flush` _defers_ the row of each dirty session: the row is
- *    written only at SQLite's next commit, or when the session leaves the cache. A busy session
- *    changes many times until then. Meanwhile, the disk has an outdated row, or none.
- *
- * `touch` and `flush` also move the oldest sessions out of the cache, while these have been idle
- * for `CACHED_MS` or the cache is too large. When a client closes, `end` moves its session to the
- * ended places, which are never cached. `oldest` and `remove` serve to forget idle sessions.
- *
  * @module
  */
 
@@ -47,7 +34,10 @@ import type { Rows, SessionRow, StoreState } from "../rows.ts";
 const CACHED_MS = 2000;
 /** About how much memory a session takes besides its results. */
 const SESSION_BYTES = 1 * KIB;
-/** The sessions of closed clients have the places from here on, and so an order of their own. */
+/**
+ * The sessions of closed clients have the places from here on, and so an order of their own. They
+ * are never cached.
+ */
 const ENDED_PLACE = 2 ** 52;
 
 export interface Session {
@@ -118,7 +108,10 @@ export class SessionCache {
     store.rows.sessions.flush();
   }
 
-  /** Finds a session. {@linkcode touch} it before changing it. @throws {DkvError} DATA_CORRUPT */
+  /**
+   * Finds a session. {@linkcode touch} it before changing it. @throws {DkvError} DATA_CORRUPT It
+   * doesn't cache the session.
+   */
   find(client: string): Session | undefined {
     return this.#cached.peek(client) ??
       sessionOf(this.#store.rows.sessions.get(client));
@@ -188,7 +181,11 @@ export class SessionCache {
     this.#store.rows.sessions.remove(session.client);
   }
 
-  /** Call at the end of each log entry, with its log time. Defers the rows of dirty sessions. */
+  /**
+   * Call at the end of each log entry, with its log time. It _defers_ the rows of dirty sessions:
+   * such a row is written only at SQLite's next commit, or when the session leaves the cache. A
+   * busy session changes many times until then. Meanwhile, the disk has an outdated row, or none.
+   */
   flush(timeMs: number): void {
     this.#shrink(timeMs);
     for (const session of this.#dirty) {
@@ -200,7 +197,10 @@ export class SessionCache {
     this.#dirty.clear();
   }
 
-  /** Moves the oldest sessions to the disk, while they are unused or the cache is too large. */
+  /**
+   * Moves the oldest sessions to the disk, while they have been idle for `CACHED_MS` or the cache
+   * is too large.
+   */
   #shrink(timeMs: number): void {
     const { rows, limits } = this.#store;
     while (true) {

@@ -3,10 +3,6 @@
  * keeps the results of a client's latest writes by sequence number, until the client confirms with
  * `doneBelow` that it has received the results, or has given the writes up.
  *
- * For each log entry, the store first calls `expire`. For each command with a write id, it calls
- * `admit`, whose docstring lists the refusals. If the write is admitted, the store runs it, and
- * passes its final result to `remember`. At the end of the entry, it calls `flush`.
- *
  * ```text
  *   no session ──remember──▶ open ──end, when the client closes──▶ ended
  *                             │                                      │
@@ -18,34 +14,6 @@
  * `sessionIdleMsMin`, so that a retry finds its result. Idle sessions take no memory
  * (`session_cache.ts`). An ended session has no results, and only refuses its client's writes. It
  * is forgotten after `sessionTtlMs`, too, or when 10,000 later sessions have ended.
- *
- * **What is kept.** Errors and writes that changed nothing are kept as well: the client may already
- * have that result, so a delayed copy of the write must not take effect later. Results with more
- * than 1 KiB of entries are kept without their values, which a retry reads from the history.
- *
- * **Late copies.** A copy of a write can arrive after its session is forgotten, and must not pass
- * for the write of a new client. So each write states a log index from before its first attempt
- * (`since`), and the store keeps the index of the latest activity that it has forgotten
- * (`forgottenIndex`). If `since` is lower, the write may be among the forgotten writes, and is
- * refused. That involves no clock. A client that has a session is checked against the session's
- * `knownSince` instead, which is at most the `forgottenIndex` from when the session began. Writes
- * without an index, and writes through the APIs of etcd and Deno KV, lack this protection.
- *
- * ```text
- *   log ───────┬────────────────┬─────────────────┬──────────▶
- *        since: refused   forgottenIndex   since: accepted
- * ```
- *
- * **Given-up writes.** A write that its client has given up, say after a timeout, may still wait in
- * a frozen node. So each attempt states how many writes the client has given up so far (`givenUp`),
- * like a fencing token, and the store refuses an attempt that states fewer than it has heard of.
- * The client sends a refused write again only if it still waits for that write.
- *
- * `doneBelow` can't do that job, because it can't pass a write while an older write is "unsettled":
- * its client still waits for the result. And a list of the given-up writes could add thousands of
- * numbers to each command. The price is one more round trip for other attempts that a later write
- * has overtaken. The oldest unsettled write is exempt, so no write starves. Reads don't reach the
- * log, and so don't stop a write that was given up.
  *
  * @see docs/decisions.md#retried-writes-are-recognized-by-sessions-in-the-replicated-state
  * @module
@@ -293,6 +261,19 @@ export class Sessions {
   /**
    * The error for a write whose result isn't in its client's session, if the write may have been
    * applied all the same; otherwise null.
+   *
+   * A copy of a write can arrive after its session is forgotten, and must not pass for the write of
+   * a new client. So each write states a log index from before its first attempt (`since`), and the
+   * store keeps the index of the latest activity that it has forgotten (`forgottenIndex`). If
+   * `since` is lower, the write may be among the forgotten writes, and is refused. That involves no
+   * clock. A client that has a session is checked against the session's `knownSince` instead, which
+   * is at most the `forgottenIndex` from when the session began. Writes without an index, and
+   * writes through the APIs of etcd and Deno KV, lack this protection.
+   *
+   * ```text
+   *   log ───────┬────────────────┬─────────────────┬──────────▶
+   *        since: refused   forgottenIndex   since: accepted
+   * ```
    */
   #refusalOfLate(
     { sequence, since }: WriteId,
@@ -357,7 +338,12 @@ export class Sessions {
     return oldest?.active === at ? undefined : oldest;
   }
 
-  /** Stores the result of a write for which `admit` returned null. */
+  /**
+   * Stores the result of a write for which `admit` returned null.
+   *
+   * Errors and writes that changed nothing are kept as well: the client may already have that
+   * result, so a delayed copy of the write must not take effect later.
+   */
   remember(
     writeId: WriteId,
     options: { result: Result; at: LogPosition },
@@ -571,6 +557,16 @@ function endedError({ sequence }: WriteId): ErrorResult {
 }
 
 /**
+ * A write that its client has given up, say after a timeout, may still wait in a frozen node. So
+ * each attempt states how many writes the client has given up so far (`givenUp`), like a fencing
+ * token, and the store refuses an attempt that states fewer than it has heard of. The client sends
+ * a refused write again only if it still waits for that write.
+ *
+ * `doneBelow` can't do that job, because it can't pass a write while an older write is "unsettled":
+ * its client still waits for the result. And a list of the given-up writes could add thousands of
+ * numbers to each command. The price is one more round trip for other attempts that a later write
+ * has overtaken. Reads don't reach the log, and so don't stop a write that was given up.
+ *
  * True if the client has given up some write since it sent this attempt, perhaps this very write.
  *
  * The client's oldest unsettled write is exempt: if the client had given it up, later writes would

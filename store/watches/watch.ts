@@ -3,10 +3,9 @@
  * handler of a client's call, registers with `add`, and takes the changes in the callbacks of its
  * `WatchOptions`. A watcher is live or late until it ends:
  *
- * - A _live_ watcher gets each change when it is applied: `cluster/group/applier.ts` calls
- *   `publish` after each log entry, and after each step of a large entry.
- * - A _late_ watcher is behind. Each Ready cycle starts `deliverHistory`, which reads pages of past
- *   changes for it (`changed_rows.ts` finds them) until it has caught up.
+ * - A _live_ watcher gets each change when it is applied, from `publish`.
+ * - A _late_ watcher is behind, and gets pages of past changes from `deliverHistory` until it has
+ *   caught up.
  *
  * ```text
  *   add, from now on or later ──▶ live ─────────────▶ ended
@@ -16,22 +15,7 @@
  *   add, from a past revision ──▶ late ─────────────────┘
  * ```
  *
- * Starting at its first revision, a watcher gets every matching change exactly once and in order,
- * and all changes of a revision together, unless they are too many for a page of history: then they
- * come in parts. If that becomes impossible, the watch is canceled with an error.
- *
- * Nothing is buffered for a watcher. Whenever `publish` can't serve a live watcher, the watcher
- * falls behind, and gets the changes from the history instead. That happens if:
- *
- * - its consumer has no room, or it must `skip` changes that an earlier watch has delivered;
- * - the changes take too many bytes or deliveries, or their previous entries take too long to read;
- * - a large command has changed too much to keep in memory until its end (`UnkeptChanges`);
- * - a snapshot has skipped the changes (`replaceStore`);
- * - its shard splits, unless it is one of the node's own watchers. The watcher then stays late. It
- *   gets the changes up to the split, and is canceled with WRONG_SHARD, so that its client
- *   continues in both new shards.
- *
- * A watch ends when its consumer stops it, or with an error: see `WatchOptions.cancel`.
+ * Nothing is buffered for a watcher: a watcher that can't be served falls behind (`#makeLate`).
  *
  * @module
  */
@@ -59,6 +43,11 @@ import type { Ownership, WatchScope } from "../ownership.ts";
 import type { ErrorResult } from "../result.ts";
 import type { StoreState } from "../rows.ts";
 
+/**
+ * Starting at its first revision, a watcher gets every matching change exactly once and in order,
+ * and all changes of a revision together, unless they are too many for a page of history: then they
+ * come in parts. If that becomes impossible, the watch is canceled with an error.
+ */
 export interface WatchOptions {
   /** The watch ends when this caller may no longer read the range. */
   readonly caller: Caller;
@@ -510,6 +499,17 @@ export class Watchers {
   /**
    * Switches a live watcher to reading from the history, starting at `revision`. Does nothing if
    * the watcher is already late or has ended.
+   *
+   * Whenever `publish` can't serve a live watcher, the watcher falls behind. That happens if:
+   *
+   * - its consumer has no room, or it must `skip` changes that an earlier watch has delivered;
+   * - the changes take too many bytes or deliveries, or their previous entries take too long to
+   *   read;
+   * - a large command has changed too much to keep in memory until its end (`UnkeptChanges`);
+   * - a snapshot has skipped the changes (`replaceStore`);
+   * - its shard splits, unless it is one of the node's own watchers. The watcher then stays late.
+   *   It gets the changes up to the split, and is canceled with WRONG_SHARD, so that its client
+   *   continues in both new shards.
    */
   #makeLate(watcher: Watcher, revision: number): void {
     if (watcher.state !== "live") return;

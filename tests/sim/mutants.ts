@@ -445,7 +445,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "second-erase-keeps-mark",
     test: "tests/store/deletes/closed_tenants_test.ts",
-    what: "the mark of a tenant stays older than the deletes of a second erase",
+    what: "the seal of a tenant stays older than the deletes of a second erase",
     file: "store/deletes/closed_tenants.ts",
     find: " && !(isFinished && hasDeleted)",
     replace: "",
@@ -453,7 +453,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "restore-forgets-closed-tenants",
     test: "tests/store/deletes/closed_tenants_test.ts",
-    what: "a restored store doesn't look for the marks of closed tenants",
+    what: "a restored store doesn't look for the seals of closed tenants",
     file: "store/kinds.ts",
     find: "restored: () => closedTenants.recount(),",
     replace: "restored() {},",
@@ -475,14 +475,14 @@ export const MUTANTS: readonly Mutant[] = [
     file: "store.ts",
     find: "writeId && this.#earlierResult",
     replace:
-      "this.ownership.isStale(command.caller) ? null : writeId && this.#earlierResult",
+      "this.ownership.hasMissedSplit(command.caller) ? null : writeId && this.#earlierResult",
   },
   {
     name: "delete-takes-foreign-keys",
     test: "tests/store/splits/split_test.ts",
     what: "a range delete deletes and counts the keys of another shard",
     file: "store/keys.ts",
-    find: "if (isOwned !== null && !isOwned(record.key)) continue;",
+    find: "if (isOwned !== null && !isOwned(newest.key)) continue;",
     replace: "",
   },
   {
@@ -817,8 +817,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/deletes/compactor_test.ts",
     what: "compaction drops a delete that a watch can start at",
     file: "store/key_index/key_index.ts",
-    find: "record, record.modRevision + 1",
-    replace: "record, record.modRevision",
+    find: "meta, meta.modRevision + 1",
+    replace: "meta, meta.modRevision",
   },
   {
     name: "merge-drops-needed-delete",
@@ -2096,7 +2096,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a shard applies the writes of a client that has missed its split",
     file: "store/ownership.ts",
     find:
-      "if (this.isStale(caller)) return WAS_SPLIT;\n    this.#commonPosition",
+      "if (this.hasMissedSplit(caller)) return WAS_SPLIT;\n    this.#commonPosition",
     replace: "this.#commonPosition",
   },
   {
@@ -2319,9 +2319,9 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --indexes",
     what: "a record that expires keeps its entries in indexes",
     file: "store/keys.ts",
-    find: "this.#indexes.remove(record, revision, options);",
+    find: "this.#indexes.remove(newest, revision, options);",
     replace:
-      "if (!options.isExpired) this.#indexes.remove(record, revision, options);",
+      "if (!options.isExpired) this.#indexes.remove(newest, revision, options);",
   },
   {
     name: "write-omits-version",

@@ -29,7 +29,7 @@ import {
 } from "../../proto/formats/deadline.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { markKey } from "../../store/deletes/closed_tenants.ts";
+import { sealKey } from "../../store/deletes/closed_tenants.ts";
 import { isWithin, type RangeOperation, targetOf } from "../../store/range.ts";
 import type { ListOptions, OperationResult, Result } from "../../store.ts";
 import { modelAtomicWrite } from "./denokv_model.ts";
@@ -267,7 +267,7 @@ export class Model {
       case "closeTenant":
         return this.#close(`${request.tenant}/`);
       case "reopenTenant":
-        this.#run([del(markKey(`${request.tenant}/`))]);
+        this.#run([del(sealKey(`${request.tenant}/`))]);
         return { type: "done" };
       case "expire":
         if (!this.isExpiryPaused) {
@@ -318,8 +318,8 @@ export class Model {
       key.startsWith(prefix)
     );
     this.#deleteAll(gone.sort((a, b) => a.key < b.key ? -1 : 1));
-    const isMarked = this.now.get(markKey(prefix))?.value.length === 0;
-    if (!isMarked || gone.length > 0) this.#run([put(markKey(prefix), "")]);
+    const isMarked = this.now.get(sealKey(prefix))?.value.length === 0;
+    if (!isMarked || gone.length > 0) this.#run([put(sealKey(prefix), "")]);
     const { wallTimeMs: timeMs } = this;
     return { type: "eraseTenant", deleted: gone.length, more: false, timeMs };
   }
@@ -329,15 +329,15 @@ export class Model {
     const value = this.now.keys().some((key) => key.startsWith(prefix))
       ? "\x01"
       : "";
-    if (this.now.get(markKey(prefix))?.value.length !== value.length) {
-      this.#run([put(markKey(prefix), value)]);
+    if (this.now.get(sealKey(prefix))?.value.length !== value.length) {
+      this.#run([put(sealKey(prefix), value)]);
     }
     return { type: "done" };
   }
 
   /** True from the erase of a key's tenant until its name is reopened. */
   #isClosed(key: string): boolean {
-    return this.now.has(markKey(key.slice(0, key.indexOf("/") + 1)));
+    return this.now.has(sealKey(key.slice(0, key.indexOf("/") + 1)));
   }
 
   /** Each leader of a new cluster proposes an id of its own, and the first one stays. */

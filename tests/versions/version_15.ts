@@ -18,7 +18,7 @@ import { assertEquals } from "@std/assert";
 import { z } from "zod";
 import { keyOf } from "../../client/calls/keys.ts";
 import { type Client, connect } from "../../client/client.ts";
-import { MARKS } from "../../store/deletes/closed_tenants.ts";
+import { SEALS } from "../../store/deletes/closed_tenants.ts";
 import { rejectsWith } from "../client/helpers.ts";
 import { eventually, type TestCluster } from "../harness/cluster.ts";
 
@@ -86,6 +86,6 @@ export async function checkVersion15(cluster: TestCluster): Promise<void> {
   assertEquals(bills?.sum, 11);
   assertEquals((await kv.queue("reminders").get("promoted"))?.state, "ready");
   // The compaction has deleted the mark that had ended.
-  assertEquals(await kv.count({ prefix: keyOf(MARKS) }), 1);
+  assertEquals(await kv.count({ prefix: keyOf(SEALS) }), 1);
   await checkHaltedErase(cluster);
 }

@@ -10,7 +10,7 @@ import {
 import type { CommandBatch } from "../../../proto/generated/entry.ts";
 import { EMPTY_STATE, type Result, Store } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
-import { markKey, MARKS } from "../../../store/deletes/closed_tenants.ts";
+import { sealKey, SEALS } from "../../../store/deletes/closed_tenants.ts";
 import { prefixRange } from "../../../store/indexes/layout.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
 import { childState, type InitialShard } from "../../../store/ownership.ts";
@@ -222,7 +222,7 @@ class World {
         else {
           closed.set(
             tenant,
-            store.keys.get(markKey(`${tenant}/`), 0)!.modRevision,
+            store.keys.get(sealKey(`${tenant}/`), 0)!.modRevision,
           );
         }
       },
@@ -260,7 +260,7 @@ class World {
 
   #check(): void {
     const { shard } = this;
-    const marked = shard.keys(MARKS).map((key) => key.slice(MARKS.length, -1));
+    const marked = shard.keys(SEALS).map((key) => key.slice(SEALS.length, -1));
     assertEquals(
       marked.filter((tenant) => !this.#tenants.includes(tenant)),
       [],
@@ -324,7 +324,7 @@ Deno.test("closed tenants: a second erase that deletes something moves the mark 
       "TENANT_ERASED",
     ],
   );
-  const mark = shard.store.keys.get(markKey("acme/"), 0)!;
+  const mark = shard.store.keys.get(sealKey("acme/"), 0)!;
   assertEquals(mark.modRevision, shard.store.revision);
 });
 
@@ -460,5 +460,5 @@ Deno.test("closed tenants: full disks close and open names, and a compaction wit
 Deno.test("closed tenants: the erase in a log entry of cluster version 14 closes no name", () => {
   const shard = new Shard({});
   assertEquals(shard.outcomes(erase("acme"), put("acme/a")), ["ok", "ok"]);
-  assertEquals(shard.keys(MARKS), []);
+  assertEquals(shard.keys(SEALS), []);
 });

@@ -63,10 +63,10 @@ Deno.test("compactor: a removal of renewed versions stays within the memory, wit
   while (state.revision < 2000) {
     mvcc.change({
       ...change,
-      record: mvcc.record("k"),
+      newest: mvcc.newest("k"),
       revision: state.revision + 1,
     });
-    index.renew(mvcc.record("k")!, leaseOfDeadline(2000));
+    index.renew(mvcc.newest("k")!, leaseOfDeadline(2000));
     while (index.mergeIfBehind());
   }
   const compactor = new Compactor({
