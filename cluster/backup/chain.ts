@@ -3,30 +3,9 @@
  * to a time or a revision gives the group's state at that point. `open.ts` uses chains to give a
  * restore that state.
  *
- * A _point_ has the counters and clocks of a group after one log entry
- * (`../disk/timeline_block.ts`). Each section ends at a point. A section of changes holds the
+ * Each section ends at a point (`../disk/timeline_block.ts`). A section of changes holds the
  * changes after the entry `sinceIndex`, and may overlap the section before it. There is a _gap_ if
  * `sinceIndex` is beyond the end of the chain so far.
- *
- * A restore of one group takes three steps:
- *
- * 1. `chainsOf` builds the chains from the descriptions of the sections, and reads no file.
- * 2. The restore chooses a chain and a {@linkcode Stop} in it: usually the chain's `end`, or the
- *    result of `stopAtTime` or `stopAtRevision`, which search the timelines of the sections.
- * 3. The restore reads each part of the state at that stop. These methods are independent of each
- *    other, and each reads the frames that it needs (`frame.ts`) from the files:
- *
- * ```text
- *   method     begins with the full section's   and then applies, up to the stop
- *   blocks     versions                         the versions of the later sections
- *   messages   messages of queues               the message log
- *   settings   users, roles and catalogue       the events of the timeline
- *   leases     leases                           the events of the timeline
- * ```
- *
- * A chain that begins at the creation of its group has no full section, and begins empty. Because
- * of the overlaps, each method skips what it has passed already: versions by their positions, and
- * all other changes by their log indexes.
  *
  * @module
  */
@@ -69,7 +48,7 @@ export interface Stop extends Point {
 
 /**
  * Builds the chains of one group, oldest first. A chain begins at each full section, or at the
- * creation of the group, and includes all later sections until the first gap.
+ * creation of the group, and includes all later sections until the first gap. It reads no file.
  */
 export function chainsOf(sections: readonly ArchivedSection[]): Chain[] {
   // `sinceIndex` is null in a full section, and 0 in the changes since the group's creation.
@@ -121,6 +100,22 @@ export async function stopAtTime(
   return isEarly || isLate ? null : { chain, stop };
 }
 
+/**
+ * Reads each part of the state at a {@linkcode Stop}. The methods are independent of each other,
+ * and each reads the frames that it needs (`frame.ts`) from the files:
+ *
+ * ```text
+ *   method     begins with the full section's   and then applies, up to the stop
+ *   blocks     versions                         the versions of the later sections
+ *   messages   messages of queues               the message log
+ *   settings   users, roles and catalogue       the events of the timeline
+ *   leases     leases                           the events of the timeline
+ * ```
+ *
+ * A chain that begins at the creation of its group has no full section, and begins empty. Because
+ * of the overlaps, each method skips what it has passed already: versions by their positions, and
+ * all other changes by their log indexes.
+ */
 export class Chain {
   readonly start: Point;
   /** The chain has the state at every Unix time from `fromMs` to `throughMs`. */

@@ -36,7 +36,7 @@ import { DEFAULT } from "../../store/catalogue/catalogue.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import { type Backup, type BackupVersion, importedBackup } from "./backup.ts";
 import { convertReplica, isReplica } from "./denokv_replica.ts";
-import { rowOfMessage } from "./foreign_messages.ts";
+import { rowOfMessage } from "./imported_messages.ts";
 import { checkSqliteFile, rowsOf } from "./sqlite_file.ts";
 import { readPieces, writePieces } from "../../base/files/files.ts";
 import { MIB } from "../../base/limits.ts";

@@ -13,9 +13,8 @@
  *    manifest is intact, its sum of all keys with their deadlines can prove that nothing is
  *    missing.
  *
- * A version is _doubtful_ here if it may have a renewal that neither source shows, so that its key
- * may expire too early. That is unrelated to the doubts of secondary indexes. The field `lease` of
- * a version with a TTL holds its deadline (`proto/formats/deadline.ts`).
+ * A version is _uncertain_ if it may have a renewal that neither source shows, so that its key may
+ * expire too early.
  *
  * @module
  */
@@ -54,7 +53,7 @@ export interface RebuildOutcome {
    * True if replaced versions may lack renewals. That only matters if the command `undo`, which
    * takes back a write, makes such a version current again.
    */
-  readonly isHistoryDoubtful: boolean;
+  readonly isHistoryUncertain: boolean;
   /**
    * True if the old index had entries that no record explains, such as the rest of a dropped index.
    * Their delete takes revisions, so a replay of the log may give later writes other revisions.
@@ -74,18 +73,18 @@ export function rebuildKeyIndex(
 ): RebuildOutcome {
   const rebuild = new Rebuild(rows, damaged);
   const { existing, replaced } = rebuild.run();
-  const loss = lossOf(rows, { damaged, doubtfulKeys: existing });
+  const loss = lossOf(rows, { damaged, uncertainKeys: existing });
   const { lacksEntries } = rebuild;
-  return { loss, isHistoryDoubtful: replaced > 0, lacksEntries };
+  return { loss, isHistoryUncertain: replaced > 0, lacksEntries };
 }
 
 /**
  * Phase 4; returns {@linkcode RebuildOutcome.loss}. If the old and the new index have the same
- * count and sum, nothing is lost, even if some keys are doubtful.
+ * count and sum, nothing is lost, even if some keys are uncertain.
  */
 function lossOf(
   rows: SqliteRows,
-  { damaged, doubtfulKeys }: { damaged: PageRows; doubtfulKeys: number },
+  { damaged, uncertainKeys }: { damaged: PageRows; uncertainKeys: number },
 ): string | null {
   const written = unlessDamaged(() => savedSummary(damaged));
   const found = savedSummary(rows.pages);
@@ -96,13 +95,13 @@ function lossOf(
       } instead of ${written.count}`;
     }
     if (written.sum === found.sum) return null;
-    if (doubtfulKeys === 0) {
+    if (uncertainKeys === 0) {
       return "some keys or TTLs aren't as they were written";
     }
   }
-  if (doubtfulKeys === 0) return null;
+  if (uncertainKeys === 0) return null;
   return `up to ${
-    counted(doubtfulKeys, "key")
+    counted(uncertainKeys, "key")
   } may lack renewals of TTLs, and expire too early`;
 }
 
@@ -125,20 +124,20 @@ class Rebuild {
   }
 
   /**
-   * Phases 1 to 3. Returns the numbers of doubtful versions: `existing` counts the current
+   * Phases 1 to 3. Returns the numbers of uncertain versions: `existing` counts the current
    * versions of keys, and `replaced` counts the older versions.
    */
   run(): { existing: number; replaced: number } {
     const index = this.#index;
     this.#readTimeline();
-    const doubtful = { existing: 0, replaced: 0 };
+    const uncertain = { existing: 0, replaced: 0 };
     for (const meta of this.#versions()) {
       const old = index.get(meta.key);
-      if (old !== undefined && this.#isDoubtful(old)) {
-        doubtful.existing--;
-        doubtful.replaced++;
+      if (old !== undefined && this.#isUncertain(old)) {
+        uncertain.existing--;
+        uncertain.replaced++;
       }
-      if (this.#isDoubtful(meta)) doubtful.existing++;
+      if (this.#isUncertain(meta)) uncertain.existing++;
       const recent = index.renewed.leaseOf(meta);
       const lease = this.#oldLeaseOf(meta) ?? recent;
       index.append(meta, old);
@@ -156,7 +155,7 @@ class Rebuild {
       this.#deriveEntries();
     }
     this.#commit();
-    return doubtful;
+    return uncertain;
   }
 
   /** See {@linkcode RebuildOutcome.lacksEntries}. Call it after {@linkcode run}. */
@@ -239,7 +238,7 @@ class Rebuild {
    * - The old index can still be read for this version.
    * - The timeline has a renewal of the version, and has no gap after any renewal.
    */
-  #isDoubtful(meta: KeyVersion): boolean {
+  #isUncertain(meta: KeyVersion): boolean {
     const { lease, position } = meta;
     if (!isDeadline(lease) || position > this.#coveredPosition) return false;
     if (this.#oldLeaseOf(meta) !== null) return false;

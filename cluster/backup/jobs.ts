@@ -1,7 +1,8 @@
 /**
- * Counts or drops the jobs and schedules of a backup, for the option `--jobs` of `dkv restore`. A
- * _job_ here is any message of a queue that hasn't completed. Due jobs and schedules run as soon as
- * a program listens, so a copy of production's data would otherwise send production's mails again.
+ * Counts or drops the jobs and schedules of a backup, for the option `--jobs` of `dkv restore`.
+ * Each message of a queue that hasn't completed counts as a job. Due jobs and schedules run as soon
+ * as a program listens, so a copy of production's data would otherwise send production's mails
+ * again.
  *
  * @module
  */

@@ -11,11 +11,10 @@
  *
  * The node goes on during each wait. Whatever the work has checked before may be outdated after it.
  *
- * A _draft_ is a file that is to become a replica's file (`draft.ts`), and a _standby_ is the copy
- * from which a split makes its child (`../split/standby.ts`). Each line below lists what one kind
- * of work makes durable, one item after the other, and after the semicolon, what follows then. "Its
- * name" is the renaming of the draft to the name of the replica's file, "its log" is SQLite's
- * write-ahead log, and `groups.json` lists the node's replicas:
+ * Each line below lists what one kind of work makes durable, one item after the other, and after
+ * the semicolon, what follows then. "Its name" is the renaming of the draft (`draft.ts`) to the
+ * name of the replica's file, "its log" is SQLite's write-ahead log, and `groups.json` lists the
+ * node's replicas:
  *
  * ```text
  *   a new replica       the catalogue, the journal, an empty draft, its name, `groups.json`; start

@@ -29,8 +29,8 @@ import { corruptError } from "./errors.ts";
 import {
   isBlob,
   type MessageColumns,
+  namedRowOf,
   recordColumns,
-  recordOf,
 } from "./row_codec.ts";
 import { MESSAGE_INSERT_ROWS, type Statements } from "./schema.ts";
 import type { BlockPage, BlockRange } from "./version_table.ts";
@@ -203,7 +203,7 @@ export class MessageTable {
   queues(): QueueRow[] {
     return this.#sql.queue.all.all().map((columns) => {
       const where = { table: "queue", path: this.#path } as const;
-      const { name, data } = recordOf(columns, where);
+      const { name, data } = namedRowOf(columns, where);
       return { name, data };
     });
   }

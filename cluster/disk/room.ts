@@ -1,19 +1,6 @@
 /**
  * How much room a node's disk has, as one ordered value. As the free space shrinks, the node goes
- * through these levels. Each action in the table also applies at all later levels.
- *
- * | Level              | The node                                                               |
- * | ------------------ | ---------------------------------------------------------------------- |
- * | `ample`            | has no restrictions                                                    |
- * | `limited`          | measures on every tick while it writes, and limits the size of deletes |
- * | `tight`            | keeps its journal short, returns unused space, and ends readers' holds |
- * | `full`             | refuses writes that add data; deletes and queues use the reserve       |
- * | `reserveLow`       | lets no job fail or start over; the rest of the reserve is for deletes |
- * | `noDeleteRoom`     | refuses deletes and pauses the expiry, so that a compaction fits       |
- * | `compactionAtRisk` | applies nothing as a follower, until its compaction has freed space    |
- *
- * The last level exists because a leader accepts deletes as soon as a majority has room again.
- * These deletes would take the last space of a node whose compaction is slower.
+ * through the levels of {@linkcode RoomLevel}.
  *
  * The footprint of a request says which space it needs (`store/users/footprint.ts`). A request that
  * only adds history and can recur, such as the failure of a job, may use 12 MiB of the reserve.
@@ -48,7 +35,22 @@ const LEVELS = [
   "compactionAtRisk",
 ] as const;
 
-/** A row of the table in the module comment. */
+/**
+ * Each action in the table also applies at all later levels.
+ *
+ * | Level              | The node                                                               |
+ * | ------------------ | ---------------------------------------------------------------------- |
+ * | `ample`            | has no restrictions                                                    |
+ * | `limited`          | measures on every tick while it writes, and limits the size of deletes |
+ * | `tight`            | keeps its journal short, returns unused space, and ends readers' holds |
+ * | `full`             | refuses writes that add data; deletes and queues use the reserve       |
+ * | `reserveLow`       | lets no job fail or start over; the rest of the reserve is for deletes |
+ * | `noDeleteRoom`     | refuses deletes and pauses the expiry, so that a compaction fits       |
+ * | `compactionAtRisk` | applies nothing as a follower, until its compaction has freed space    |
+ *
+ * The last level exists because a leader accepts deletes as soon as a majority has room again.
+ * These deletes would take the last space of a node whose compaction is slower.
+ */
 export type RoomLevel = typeof LEVELS[number];
 
 /** All thresholds of the disk's room, from the most room to the least. */

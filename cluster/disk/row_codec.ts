@@ -34,18 +34,18 @@ export type LeaseColumns = [
 /**
  * The tables whose rows consist of a kind, a name and data, each with the type of its rows. One
  * table could hold them all, but with separate tables, a damaged page of queues doesn't cost the
- * users or the catalogue. These "records" are unrelated to the JSON records of programs.
+ * users or the catalogue.
  */
-interface Records {
+interface NamedRows {
   user: UserRow;
   catalogue: CatalogueRow;
   queue: QueueRow & { readonly kind: "queue" };
 }
-export type RecordTable = keyof Records;
-export type RecordRow = Records[RecordTable];
-export const RECORD_TABLES = ["user", "catalogue", "queue"] as const;
+export type NamedTable = keyof NamedRows;
+export type NamedRow = NamedRows[NamedTable];
+export const NAMED_TABLES = ["user", "catalogue", "queue"] as const;
 
-export const TABLE_OF_KIND: Readonly<Record<RecordRow["kind"], RecordTable>> = {
+export const TABLE_OF_KIND: Readonly<Record<NamedRow["kind"], NamedTable>> = {
   user: "user",
   role: "user",
   database: "catalogue",
@@ -56,7 +56,7 @@ export const TABLE_OF_KIND: Readonly<Record<RecordRow["kind"], RecordTable>> = {
 };
 
 export type RecordColumns = [
-  kind: RecordRow["kind"],
+  kind: NamedRow["kind"],
   name: Uint8Array,
   crc: number,
   data: Uint8Array,
@@ -138,19 +138,19 @@ export function sessionOf(
   throw corruptError(path, `session row ${place} fails its checksum`);
 }
 
-export function recordColumns({ kind, name, data }: RecordRow): RecordColumns {
+export function recordColumns({ kind, name, data }: NamedRow): RecordColumns {
   const bytes = fromLatin1(name);
   return [kind, bytes, crc32(data, crc32(bytes, crc32(kind))), data];
 }
 
 /** @throws {DkvError} DATA_CORRUPT, naming `path` */
-export function recordOf<Table extends RecordTable>(
+export function namedRowOf<Table extends NamedTable>(
   [kind, name, crc, data]: RecordColumns,
   { table, path }: { table: Table; path: string },
-): Records[Table] {
+): NamedRows[Table] {
   const isIntact = TABLE_OF_KIND[kind] === table && isBlob(name) &&
     isBlob(data) &&
     crc32(data, crc32(name, crc32(kind))) === crc;
-  if (isIntact) return { kind, name: toLatin1(name), data } as Records[Table];
+  if (isIntact) return { kind, name: toLatin1(name), data } as NamedRows[Table];
   throw corruptError(path, `a row of table ${table} fails its checksum`);
 }

@@ -3,41 +3,14 @@
  * extending, reusing and deleting. A chore never touches a segment that gets frames, so its syncs
  * can run in the background.
  *
- * A _frame_ is what one write of `journal.ts` appends, such as log entries and votes. A _spare_ is
- * a segment for future frames. The _reserve_ here is the space that the journal allocates in
- * advance, so that it can write on a full disk. A new _salt_ makes all frames of a segment invalid
- * (`journal_salt.ts`).
- *
- * `journal.ts` moves a segment through three states:
+ * A _spare_ is a segment for future frames. The _journal's reserve_ is the space that it allocates
+ * in advance, so that it can write on a full disk (`journalReserveBytes`). A segment has three
+ * states:
  *
  * ```text
  *   create ──▶ spare ── take ──▶ has frames ── release ──▶ released ──▶ delete
  *                ▲                                            │
  *                └─────────────────── reuse ──────────────────┘
- * ```
- *
- * Before each frame, the journal calls `refill`, and then `take` if the frame doesn't fit into the
- * current segment. At the pace "background", both may say that the frame must wait, and the journal
- * tries again after `onSynced`. The journal calls `startChores` after it has begun a frame's sync,
- * after a release, and after each `onSynced`. `startChores` chooses the first chore that applies,
- * and so does `refill` while the reserve is low (`LOW_SHARE`):
- *
- * 1. Reuse the oldest released segment if spares are wanted (`SPARES_MIN`), and the segment has at
- *    most twice the usual size. Otherwise delete that segment.
- * 2. If the reserve is incomplete, extend the last spare if it can still grow, or else a new spare.
- *    If that finds the disk full, `isFull` suspends this rule, and `refill` lets frames pass, until
- *    `reserve` is called.
- *
- * A spare is deleted if it is too short for the next frame and another spare follows, or if `trim`
- * finds that the reserve doesn't need it.
- *
- * A chore is a generator that yields at each of its syncs, so the same code serves both paces:
- *
- * ```text
- *   create   make the file, sync the folder, write the salt, sync the file
- *   extend   append zeros, sync the file
- *   reuse    write a new salt, sync the file, rename it, sync the folder
- *   delete   remove the file, sync the folder
  * ```
  *
  * Chores run one at a time, and released segments go in their order. So a crash never leaves a gap
@@ -80,7 +53,18 @@ export interface SpareSegmentsOptions {
   readonly onSynced: (resume: () => void) => void;
 }
 
-/** The steps of a chore. Each yields what must be durable before the next step. */
+/**
+ * The steps of a chore. Each yields what must be durable before the next step.
+ *
+ * A chore is a generator that yields at each of its syncs, so the same code serves both paces:
+ *
+ * ```text
+ *   create   make the file, sync the folder, write the salt, sync the file
+ *   extend   append zeros, sync the file
+ *   reuse    write a new salt, sync the file, rename it, sync the folder
+ *   delete   remove the file, sync the folder
+ * ```
+ */
 type Chore = Generator<Syncable, void>;
 
 /** Segments are extended in pieces of this size. */
@@ -155,12 +139,18 @@ export class SpareSegments {
     this.#released.push(released);
   }
 
-  /** Deals with the released segments, and completes the reserve, in the background. */
+  /**
+   * Deals with the released segments, and completes the reserve, in the background. Call it after a
+   * frame's sync has begun, after a release, and after each `onSynced`.
+   */
   startChores(): void {
     this.#run(() => this.#nextChore(), "background");
   }
 
-  /** Refills a low reserve. Returns false if the next frame must wait for a chore. */
+  /**
+   * Refills a low reserve. Returns false if the next frame must wait for a chore. Call it before
+   * each frame.
+   */
   refill(pace: Pace): boolean {
     const isLow = () =>
       !this.#isFull &&
@@ -237,6 +227,15 @@ export class SpareSegments {
 
   // ---------------------------------------------------------------- choosing chores
 
+  /**
+   * Chooses the first chore that applies:
+   *
+   * 1. Reuse the oldest released segment if spares are wanted (`SPARES_MIN`), and the segment has
+   *    at most twice the usual size. Otherwise delete that segment.
+   * 2. If the reserve is incomplete, extend the last spare if it can still grow, or else a new
+   *    spare. If that finds the disk full, `isFull` suspends this rule, and `refill` lets frames
+   *    pass, until `reserve` is called.
+   */
   #nextChore(): Chore | null {
     const { missingBytes } = this;
     const mayExtend = missingBytes > 0 && !this.#isFull;

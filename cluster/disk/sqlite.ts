@@ -13,10 +13,10 @@ import { PageTable } from "./page_table.ts";
 import {
   leaseColumns,
   leaseOf,
+  type NamedRow,
+  namedRowOf,
+  type NamedTable,
   recordColumns,
-  recordOf,
-  type RecordRow,
-  type RecordTable,
   TABLE_OF_KIND,
 } from "./row_codec.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -197,7 +197,7 @@ export class SqliteRows implements Rows {
   }
 
   putSetting(row: SettingRow): void {
-    this.#putRecord(row);
+    this.#putNamed(row);
     this.#timeline.add({ type: "putRow", row });
   }
 
@@ -394,20 +394,20 @@ export class SqliteRows implements Rows {
     this.file.run(() => this.#versions.flush());
   }
 
-  /** A _record_ here is a named row, such as a user or a database, and not a key with JSON. */
-  #putRecord(row: RecordRow): void {
+  /** Writes a named row, such as a user or a database. */
+  #putNamed(row: NamedRow): void {
     const { put } = this.file.sql[TABLE_OF_KIND[row.kind]];
     this.file.write(() => put.run(...recordColumns(row)));
   }
 
-  #removeRecord({ kind, name }: Omit<RecordRow, "data">): void {
+  #removeRecord({ kind, name }: Omit<NamedRow, "data">): void {
     const { remove } = this.file.sql[TABLE_OF_KIND[kind]];
     this.file.write(() => remove.run(kind, fromLatin1(name)));
   }
 
-  #records<Table extends RecordTable>(table: Table) {
+  #records<Table extends NamedTable>(table: Table) {
     return this.file.run(() => this.file.sql[table].all.all())
-      .map((row) => recordOf(row, { table, path: this.#path }));
+      .map((row) => namedRowOf(row, { table, path: this.#path }));
   }
 }
 

@@ -11,7 +11,7 @@ import { MessageLog } from "./message_log.ts";
 import { MessageTable } from "./message_table.ts";
 import { verifyPageCount, verifyPages } from "./page_table.ts";
 import { RedoLog } from "./redo_log.ts";
-import { leaseOf, RECORD_TABLES, recordOf, sessionOf } from "./row_codec.ts";
+import { leaseOf, NAMED_TABLES, namedRowOf, sessionOf } from "./row_codec.ts";
 import { readSaved, SAVED_NAMES } from "./saved_values.ts";
 import { integrityProblem, prepareStatements } from "./schema.ts";
 import { TimelineTable } from "./timeline_table.ts";
@@ -57,7 +57,7 @@ export function* verifySteps(db: DatabaseSync, path: string): Steps<void> {
   if (problem !== null) throw corruptError(path, problem);
   yield;
   // The redo log stays empty, because the verification writes nothing. The functions that decode a
-  // row, such as `recordOf`, throw if the row's checksum is wrong.
+  // row, such as `namedRowOf`, throw if the row's checksum is wrong.
   const sql = prepareStatements(db, new RedoLog());
   for (const name of SAVED_NAMES) readSaved(sql, { name, path });
   yield* new VersionTable(sql, { path }).verify();
@@ -65,8 +65,8 @@ export function* verifySteps(db: DatabaseSync, path: string): Steps<void> {
   yield* verifyPages(sql, path);
   yield* new MessageTable(sql, path).verify();
   yield* new MessageLog(sql, path).verify();
-  for (const table of RECORD_TABLES) {
-    for (const row of sql[table].all.all()) recordOf(row, { table, path });
+  for (const table of NAMED_TABLES) {
+    for (const row of sql[table].all.all()) namedRowOf(row, { table, path });
     yield;
   }
   for (let after: string | undefined = ""; after !== undefined;) {

@@ -1,7 +1,7 @@
 /**
  * Converts the messages in a file of Deno KV to the rows that a restore loads, for
- * `denokv_file.ts`. _Foreign_ here means from another store, and has nothing to do with splits.
- * `store/queues/message_index.ts` explains the parts of a row: head, body and note.
+ * `denokv_file.ts`. `store/queues/message_index.ts` explains the parts of a row: head, body and
+ * note.
  *
  * @module
  */
@@ -19,7 +19,7 @@ import type { Key } from "../../store/range.ts";
 const NUMBER_MAX = 2 ** 48;
 
 /** A message of another store. Times are Unix times. */
-export interface ForeignMessage {
+export interface ImportedMessage {
   readonly queue: Key;
   readonly id: string;
   readonly value: Uint8Array;
@@ -33,7 +33,7 @@ export interface ForeignMessage {
 
 /** Converts a message. `number` is its position among the messages of the backup, from 1. */
 export function rowOfMessage(
-  message: ForeignMessage,
+  message: ImportedMessage,
   number: number,
 ): MessageRow {
   const { queue, id, state, backoffMs } = message;
