@@ -63,6 +63,7 @@ import { type Finish, Finishes } from "./listener_finishes.ts";
 import type { ListenerLease } from "./listener_lease.ts";
 import type { ListenerRoute, MessageSource } from "./listener_route.ts";
 import { failuresOf, QueueMessage } from "../operations/queue_message.ts";
+import { ownCancels } from "../operations/own_cancels.ts";
 import { StartsByTenant } from "./recent_starts.ts";
 import {
   type FailureKind,
@@ -116,6 +117,8 @@ export class HeldJob {
   finish: Finish | null = null;
   /** True once the store has said that the message is cancelled. */
   isCancelled = false;
+  /** `ownCancels.count` when the message arrived, or when the store was last asked. */
+  cancelsSeen = ownCancels.count;
   #session: ListenerSession;
   #state: JobState = "unstarted";
 
@@ -481,7 +484,11 @@ export class ListenerSession {
       }
       const prepared = prepare(message);
       const handler = isPromise(prepared) ? await prepared : prepared;
-      const timing = held.session.#admit(held, nowMs - held.arrivedMs);
+      const isWanted = held.cancelsSeen === ownCancels.count ||
+        await held.session.#isStillWanted(held, waits);
+      const timing = isWanted
+        ? held.session.#admit(held, nowMs - held.arrivedMs)
+        : "late";
       if (timing === "on time") await run.execute(handler);
       else end = UNSTARTED;
       // Without a pause, the message would go back and forth at the rate of commits.
@@ -528,6 +535,22 @@ export class ListenerSession {
       if (!hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) {
         this.#options.onClusterError(error);
       }
+      return false;
+    }
+  }
+
+  /** Asks the store about a job. False if the job is cancelled, or if the call has failed. */
+  async #isStillWanted(held: HeldJob, waits?: StoreWaits): Promise<boolean> {
+    const { message: { id, delivery }, source: { queue } } = held;
+    const signal = this.closed;
+    held.cancelsSeen = ownCancels.count;
+    try {
+      const call = this.#requests.ownerOf(queue)
+        .call(QUEUES_GET_MESSAGE, { queue, id }, { signal });
+      const { message } = await (waits?.observe(call) ?? call);
+      return message?.delivery === delivery && !message.isCancelled;
+    } catch (error) {
+      if (!signal.aborted) this.#options.onClusterError(error);
       return false;
     }
   }

@@ -138,6 +138,33 @@ clientSteps("cancel", {
     assertEquals(texts, ["first"]);
   },
 
+  async "a job doesn't start if the job before it has cancelled it"(kv) {
+    const queue = kv.queue("next");
+    const cancels: readonly ((context: MessageContext) => Promise<unknown>)[] =
+      [
+        () => queue.cancel("2"),
+        () => kv.transaction((tx) => tx.cancel(queue, "2")),
+        ({ atomic }) => atomic().cancel(queue, "2").commit(),
+      ];
+    for (const prefetch of [0, 2]) {
+      for (const cancel of cancels) {
+        const ids: string[] = [];
+        for (const id of "123") await queue.enqueue("", { id, keepIdMs: 0 });
+        await using _ = await queue.listen(async ({ id }, context) => {
+          ids.push(id);
+          if (id !== "1") return;
+          // Without `prefetch`, a completion brings the next job. It ends the context's commits.
+          const completes = prefetch === 0 && cancel !== cancels[2];
+          if (completes) await context.complete();
+          await queue.status();
+          await cancel(context);
+        }, { prefetch });
+        await untilEmpty(queue);
+        assertEquals(ids, ["1", "3"]);
+      }
+    }
+  },
+
   async "a job that waits in its listener after a refusal ends"(kv) {
     const queue = kv.queue("refused"), refused = Promise.withResolvers<void>();
     await using _ = await queue.listen(
