@@ -82,6 +82,20 @@ clientSteps("plain keys beside a collection for all tenants", {
     await kv.deleteRange({ prefix: "" });
   },
 
+  async "an adapter reserves a prefix such as cache:, but no tenant"(kv) {
+    await new KeyvDkv({ client: kv, prefix: "early:" }).set("https://a", "1");
+    forAll(kv);
+    await new KeyvDkv({ client: kv, prefix: "cache:" }).set("https://a", "1");
+    assertThrows(() => kv.tenants.of("cache::https:"), TypeError, '"cache:"');
+    assertEquals(await Array.fromAsync(kv.tenants.list()), []);
+
+    const exposed = new KeyvDkv({ client: kv, prefix: "config/cache:" });
+    await assertRejects(() => exposed.set("a", "1"), TypeError, WAY_OUT);
+    await new KeyvDkv({ client: kv.tenants.of("acme"), prefix: "own:" })
+      .set("a", "1");
+    await kv.tenants.of("own:1").put("a", "1");
+  },
+
   async "locks, adapters and the handlers of all tenants' jobs work"(kv) {
     forAll(kv);
     await using lock = await kv.lock("jobs/nightly");
