@@ -36,6 +36,8 @@ const MIB = 1024 * 1024;
 /** What the dialog proposes as the size of the kept messages, as `dkv queue configure` does. */
 const KEPT_BYTES = 16 * MIB;
 const NO_WAY_BACK = "Nothing brings a removed message back.";
+const IF_RUNNING =
+  "A running handler is told to stop, and can commit nothing more, but what it does outside of dkv may still happen. Its message stays listed until it ends.";
 const MOVED_ON =
   "Nothing was changed, because this message is gone or has another state by now.";
 
@@ -52,7 +54,8 @@ export function changeButton(verb: Verb, place: QueueAddress, id = ""): VNode {
     verb: verb === "cancel" ? "Remove" : capitalized(verb),
     about: verb === "retry"
       ? `This puts ${target} back into the queue, to run again from the start.`
-      : `This removes ${target} from the queue. You can't undo that.`,
+      : `This removes ${target} from the queue. You can't undo that.` +
+        (verb === "cancel" ? ` ${IF_RUNNING}` : ""),
     ...verb !== "retry" && { isDestructive: true, wayBack: NO_WAY_BACK },
     command: () =>
       commandFor(place, [verb, ...id ? [id] : []], {

@@ -109,7 +109,9 @@ function columnsOf(state: State): GridColumn[] {
   );
 }
 
-function buttonsOf(place: QueueAddress, { id, state }: QueueMessage): VNode[] {
+function buttonsOf(place: QueueAddress, message: QueueMessage): VNode[] {
+  const { id, state } = message;
+  if (message.isCancelled) return [span(null, "Cancelled")];
   const changes = VERBS[state].map((verb) => changeButton(verb, place, id));
   return state === "delayed" ? [promoteButton(place, id), ...changes] : changes;
 }

@@ -52,7 +52,7 @@ const FLAGS = {
   state: choice("STATE", ALL_MESSAGE_STATES.join(", "), ALL_MESSAGE_STATES),
   limit: number("list at most N messages of each state", { min: 1 }),
   all: toggle("cancel, retry, drop: all messages, instead of ID"),
-  yes: toggle("cancel, drop: really delete all these messages"),
+  yes: toggle("cancel, drop: really remove all these messages"),
   prefix: text("P", "the queues of a client for the prefix P"),
   ...PARTIAL_FLAG,
   "all-tenants": toggle("the queue with this NAME in every tenant"),
@@ -139,7 +139,7 @@ export const queue = command({
   about: "show, pause and configure queues; retry or remove messages",
   details: [
     "list prints how many messages each queue has, and how long the oldest one has waited. It covers all databases, unless you choose one. With NAME, it prints the messages of that queue, the dead ones first, and the completed ones last, from the newest on: each with its id, its state, its holder, time or last error, the beginning of its value, and its progress or result. show prints all of one message.",
-    "cancel removes a message, or with --all, the waiting and running messages; a running message goes when its handler has ended. promote ends the delay of a message, or its pause before a retry. retry makes dead letters ready again, and drop deletes them. The queue of Deno KV is called denokv. The exit code is 1 if there is nothing to show or change.",
+    "cancel removes a message, or with --all, the waiting and running messages. For a running message, it aborts the handler's signal and refuses its commits, but can't take back what the handler does elsewhere; the message shows as cancelled until the handler has ended. promote ends the delay of a message, or its pause before a retry. retry makes dead letters ready again, and drop deletes them. The queue of Deno KV is called denokv. The exit code is 1 if there is nothing to show or change.",
     "After pause, listeners get no messages until resume. configure changes the settings that its options name; the value off removes a setting. run enqueues the message of a schedule now.",
     "list shows a queue that is declared for all tenants as one row, with the prefix */. With --all-tenants, the actions status, listeners, pause, resume and configure mean that declaration, list NAME prints the tenants with dead letters or the longest waits, list NAME --state dead prints all dead letters with their tenants, retry and drop take --all, and undeclare removes the declaration, but no messages.",
     "In the row of one tenant, 0 own means that no listener serves only that tenant. The listeners for all tenants aren't counted there.",
@@ -177,10 +177,11 @@ export const queue = command({
     }
     if (all && (verb === "cancel" || verb === "drop") && !cli.flags.yes) {
       const where = onlyDeclared ? " in all tenants" : "";
+      const running = verb === "cancel" ? ", and aborts the running ones" : "";
       throw new UsageError(
         `This deletes all ${
           CHANGES[verb].kind
-        }s of the queue ${name}${where} for good. Add --yes if you mean it`,
+        }s of the queue ${name}${where} for good${running}. Add --yes if you mean it`,
       );
     }
     // With a name, the prefix is a part of one queue's path, and selects no neighbour.
@@ -282,7 +283,7 @@ async function listMessages(cli: Cli, queue: Queue | TenantQueues) {
         : [oneLine(message.tenant)];
       await cli.print(
         jsonOf(message),
-        [...place, id, state, ...cells].join("\t"),
+        [...place, id, stateText(message), ...cells].join("\t"),
       );
       if (++count === limit) break;
     }
@@ -308,7 +309,14 @@ async function show(
     ? state
     : "due";
   const facts = factLines({
-    ...{ id, state, attempts, priority, orderingKey, holder },
+    ...{
+      id,
+      state: stateText(message),
+      attempts,
+      priority,
+      orderingKey,
+      holder,
+    },
     enqueued: formatTime(message.enqueuedAtMs),
     [time]: formatTime(message.dueAtMs),
     waited: waitedMs === null ? null : durationFlagText(waitedMs),
@@ -431,6 +439,10 @@ function jsonOf(message: QueueMessage) {
     ...progress && bytesField("progress", progress),
     ...result && bytesField("result", result),
   };
+}
+
+function stateText({ state, isCancelled }: QueueMessage): string {
+  return isCancelled ? `${state}, cancelled` : state;
 }
 
 function valueText(

@@ -1000,6 +1000,10 @@ const SCENARIOS: Scenarios = {
     await tab.page.getByRole("progressbar").nth(2).waitFor();
     await tab.page.getByRole("cell", { name: "7", exact: true }).waitFor();
     await tab.assertAccessible();
+    await mail.enqueue("unwanted", { id: "unwanted" });
+    await tab.follow("Running 4");
+    await mail.cancel("unwanted");
+    await tab.page.getByRole("cell", { name: "Cancelled" }).waitFor();
     jobsEnd.resolve();
     await tab.follow("Completed 3");
     await tab.see(`sent ${MARKUP}`);
