@@ -119,6 +119,8 @@ export class HeldJob {
   isCancelled = false;
   /** `ownCancels.count` when the message arrived, or when the store was last asked. */
   cancelsSeen = ownCancels.count;
+  /** False if the store, when it was asked, didn't confirm that the job may start. */
+  mayStart = true;
   #session: ListenerSession;
   #state: JobState = "unstarted";
 
@@ -145,6 +147,11 @@ export class HeldJob {
   /** True while the pool waits for the end of the job's handler. */
   get hasHandler(): boolean {
     return this.#state === "running" || this.#state === "stalled";
+  }
+
+  /** True if this process has cancelled a job, and the stream may not have said yet which. */
+  get mayBeCancelled(): boolean {
+    return this.cancelsSeen !== ownCancels.count;
   }
 
   get tenant(): string | undefined {
@@ -484,11 +491,8 @@ export class ListenerSession {
       }
       const prepared = prepare(message);
       const handler = isPromise(prepared) ? await prepared : prepared;
-      const isWanted = held.cancelsSeen === ownCancels.count ||
-        await held.session.#isStillWanted(held, waits);
-      const timing = isWanted
-        ? held.session.#admit(held, nowMs - held.arrivedMs)
-        : "late";
+      if (held.mayBeCancelled) await held.session.#confirm(held, waits);
+      const timing = held.session.#admit(held, nowMs - held.arrivedMs);
       if (timing === "on time") await run.execute(handler);
       else end = UNSTARTED;
       // Without a pause, the message would go back and forth at the rate of commits.
@@ -539,8 +543,8 @@ export class ListenerSession {
     }
   }
 
-  /** Asks the store about a job. False if the job is cancelled, or if the call has failed. */
-  async #isStillWanted(held: HeldJob, waits?: StoreWaits): Promise<boolean> {
+  /** Asks the store whether a job may start. It may not if it is cancelled, or the call fails. */
+  async #confirm(held: HeldJob, waits?: StoreWaits): Promise<void> {
     const { message: { id, delivery }, source: { queue } } = held;
     const signal = this.closed;
     held.cancelsSeen = ownCancels.count;
@@ -548,10 +552,10 @@ export class ListenerSession {
       const call = this.#requests.ownerOf(queue)
         .call(QUEUES_GET_MESSAGE, { queue, id }, { signal });
       const { message } = await (waits?.observe(call) ?? call);
-      return message?.delivery === delivery && !message.isCancelled;
+      held.mayStart = message?.delivery === delivery && !message.isCancelled;
     } catch (error) {
       if (!signal.aborted) this.#options.onClusterError(error);
-      return false;
+      held.mayStart = false;
     }
   }
 
@@ -633,12 +637,11 @@ export class ListenerSession {
    * limit from now on, so call the handler without an `await` in between.
    */
   #admit(
-    { message, source, rateLimit, isCancelled }: HeldJob,
+    { message, source, rateLimit, isCancelled, mayStart }: HeldJob,
     waitedMs: number,
   ): Timing {
-    if (this.state !== "open" || this.doubt !== null || isCancelled) {
-      return "late";
-    }
+    if (this.state !== "open" || this.doubt !== null) return "late";
+    if (isCancelled || !mayStart) return "late";
     if (rateLimit === null) return "on time";
     const nowMs = performance.now();
     const tenant = source.tenant ?? "";
