@@ -22,6 +22,7 @@ import {
 } from "../calls/arguments.ts";
 import type { Requests } from "../keys/requests.ts";
 import type { Shard } from "../databases/shards.ts";
+import { noteQueueRead } from "../transactions/running_functions.ts";
 import { Queue } from "./queue.ts";
 import { sumOfStatuses } from "./queue_totals.ts";
 
@@ -40,6 +41,7 @@ export async function* queuesOf(
   options: ListQueuesOptions,
 ): AsyncGenerator<Queue, void, undefined> {
   checkOptions(options, { ...CALL_OPTIONS, skipDeclared: "boolean" });
+  noteQueueRead(requests.shards);
   for (const { queue: path } of await queueStatuses(requests, options)) {
     const parts = queuePartsOf(toLatin1(requests.prefix.strip(path)))!;
     const own = requests.within(fromLatin1(parts.prefix));
@@ -69,6 +71,7 @@ export async function declaredNames(
   options: CallOptions,
 ): Promise<string[]> {
   checkOptions(options, CALL_OPTIONS);
+  noteQueueRead(root.shards);
   return (await declaredStatuses(root, options)).map(({ queue }) =>
     textOfKey(queuePartsOf(toLatin1(queue))!.name)
   );

@@ -47,7 +47,10 @@ import {
   settingsOf,
 } from "../queues/queue_settings.ts";
 import type { PlainResults, ResultTypes } from "../queues/result_types.ts";
-import { checkQueueChange } from "../transactions/running_functions.ts";
+import {
+  checkQueueChange,
+  noteQueueRead,
+} from "../transactions/running_functions.ts";
 import type { Requests } from "../keys/requests.ts";
 import { changeEach, queuesWithDead } from "./dead_letters.ts";
 import { declaredPath, ShardRoute } from "./shard_route.ts";
@@ -309,6 +312,7 @@ export class TenantQueues<
     detail?: QueueDetail,
   ): Promise<api.GetQueueResponse[]> {
     checkOptions(options, CALL_OPTIONS);
+    noteQueueRead(this.#requests.shards);
     const request = queueRequest(declaredPath(this.name), detail);
     return this.#requests.across(
       ALL_KEYS,

@@ -101,10 +101,10 @@ const WRITES_OF_COMMIT = {
 
 const QUEUE_SETTINGS = {
   listen: free(nothing),
-  settings: free(),
-  listeners: free(),
-  status: free(),
-  messages: free("dead"),
+  settings: read(),
+  listeners: read(),
+  status: read(),
+  messages: read("dead"),
   configure: setting({ keep: null }),
   "configure, its settings": setting(),
   pause: setting(),
@@ -167,7 +167,7 @@ export const TABLE: Readonly<Record<string, Rows>> = {
       collection: free("ann/", undefined),
       live: free(nothing),
       queue: free("mails", undefined),
-      queues: free(),
+      queues: read(),
       lock: free("report"),
       tryLock: free("report"),
     },
@@ -315,9 +315,9 @@ export const TABLE: Readonly<Record<string, Rows>> = {
     of: (kv) => kv.queue("mails"),
     rows: {
       ...QUEUE_SETTINGS,
-      get: free("1"),
+      get: read("1"),
       result: setting("1"),
-      schedules: free(),
+      schedules: read(),
       enqueue: write(""),
       schedule: having({ everyMs: 1e12 }, write("daily", "")),
       runSchedule: write("daily"),
@@ -332,7 +332,7 @@ export const TABLE: Readonly<Record<string, Rows>> = {
   },
   TenantQueues: {
     of: (kv) => kv.tenants.queue("bills"),
-    rows: { ...QUEUE_SETTINGS, backlogs: free(), undeclare: setting() },
+    rows: { ...QUEUE_SETTINGS, backlogs: read(), undeclare: setting() },
   },
   TenantCollections: {
     of: allAccountsOf,
@@ -364,7 +364,7 @@ export const TABLE: Readonly<Record<string, Rows>> = {
       reopen: setting("acme"),
       collection: free("note/", undefined),
       queue: free("bills", undefined),
-      queues: free(),
+      queues: read(),
     },
   },
   Cache: { of: (kv) => kv.cache("ann/"), rows: { get: free("k") } },

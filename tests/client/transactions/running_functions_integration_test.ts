@@ -38,6 +38,7 @@ function callsOf(kv: Client): Call[] {
     () => accounts.raw.count(),
     () => byOwner.get("ann"),
     () => mails.enqueue(""),
+    () => mails.status(),
     () => acme.atomic().cancel(mails, "1").commit(),
     () => new LowLevel(acme).transact({ else: [enqueue] }),
     () => acme.transaction(() => {}),
