@@ -12,6 +12,7 @@ import { FakeTime } from "../fake_time.ts";
 import { aborted } from "../helpers.ts";
 
 interface Request {
+  readonly id?: string;
   readonly operations?: readonly {
     readonly id: number;
     readonly transact?: {
@@ -38,6 +39,8 @@ class FakeQueue {
   readonly failed: string[] = [];
   /** The ids whose finish gets MESSAGE_NOT_HELD. */
   readonly lost = new Set<string>();
+  /** The ids that a read shows as cancelled. The stream never tells. */
+  readonly cancelled = new Set<string>();
   timeLimitMs = 0;
   renewals = 0;
   answersRenewals = true;
@@ -53,7 +56,10 @@ class FakeQueue {
     this.#ids = ids;
   }
 
-  readonly serve = ({ operations }: Request, call: FakeCall<Request>) => {
+  readonly serve = (
+    { operations, id = "" }: Request,
+    call: FakeCall<Request>,
+  ) => {
     if (operations !== undefined) {
       const results = operations.map(({ id, transact }) => {
         if (!transact) return { id, get: {} };
@@ -88,6 +94,11 @@ class FakeQueue {
         prefix: Buffer.from(`${id}/`),
       }));
       return void call.write({ messages, origins });
+    }
+    if (call.getPath().endsWith("/GetMessage")) {
+      const delivery = this.#ids.indexOf(id) + 1;
+      const message = { id, delivery, isCancelled: this.cancelled.has(id) };
+      return void call.write({ message }, () => call.end());
     }
     if (call.getPath().endsWith("/KeepAlive")) {
       this.renewals++;
@@ -127,6 +138,23 @@ needs(
   },
   OPTIONS,
 );
+
+test("a job that this process has cancelled doesn't start, even before the stream tells", async () => {
+  for (const isAtomic of [false, true]) {
+    const queue = new FakeQueue(["first", "second", "third"]);
+    queue.cancelled.add("second");
+    using node = await serveFake(queue.serve);
+    await using kv = await connect(node.address);
+    const mail = kv.queue("mail"), handled: string[] = [];
+    await using _ = await mail.listen(async ({ id }) => {
+      if (handled.push(id) > 1) return;
+      if (isAtomic) await kv.atomic().cancel(mail, "second").commit();
+      else await mail.cancel("second");
+    }, { prefetch: 2 });
+    await eventually("the last job", () => handled.includes("third"));
+    assertEquals(handled, ["first", "third"]);
+  }
+});
 
 test("between handlers that block, finishes are sent and the lease is renewed", async (time) => {
   const queue = new FakeQueue(["first", "second"]);
