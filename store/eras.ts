@@ -2,9 +2,9 @@
  * The time of day (Unix time) in the log. It follows the clocks of the nodes even when they are set
  * back. Otherwise, clocks that were once years ahead would freeze it for years.
  *
- * A "clock step" is a jump of the clocks, forward or back, and an "era" is the time between two
- * clock steps. The state counts the clock steps and sums them up. The time of day minus that sum
- * never jumps, so moments of different eras can be ordered.
+ * The clocks may _jump_ forward or back, and an _era_ is the time between two jumps. The state
+ * counts the jumps and sums them up. The time of day minus that sum never jumps, so moments of
+ * different eras can be ordered.
  *
  * Nobody knows which of two clocks was right, and a revert to a wrong moment destroys good data. So
  * `cluster/backup/moment.ts` uses the eras to refuse a time that could mean several revisions.
@@ -15,8 +15,8 @@
 import type { CommandBatch } from "../proto/generated/entry.ts";
 
 /**
- * Two clocks count as agreeing if they differ by no more than this. A jump of a clock by no more
- * than this doesn't count as a clock step.
+ * Two clocks count as agreeing if they differ by no more than this. A clock that is set by no more
+ * than this doesn't count as having jumped.
  */
 export const CLOCK_ERROR_MS_MAX = 2000;
 /**
@@ -45,7 +45,7 @@ export function steadyMs({ wallTimeMs, shiftMs }: TimeOfDay): number {
  * back still shows: the entry's time is then well below the previous entry's time (`lastMs`) plus
  * the log time that has passed since (`elapsedMs`).
  */
-export function stepBefore(
+export function jumpBefore(
   { wallTimeMs = 0, clockStepMs = 0 }: CommandBatch,
   { lastMs, elapsedMs }: { lastMs: number; elapsedMs: number },
 ): number {

@@ -29,8 +29,8 @@ import { corruptError } from "./errors.ts";
 import {
   isBlob,
   type MessageColumns,
+  namedColumns,
   namedRowOf,
-  recordColumns,
 } from "./row_codec.ts";
 import { MESSAGE_INSERT_ROWS, type Statements } from "./schema.ts";
 import type { BlockPage, BlockRange } from "./version_table.ts";
@@ -240,7 +240,7 @@ export class MessageTable {
     for (const name of [...this.#queues.keys()].sort()) {
       const data = this.#queues.get(name);
       if (!data) remove.run("queue", fromLatin1(name));
-      else put.run(...recordColumns({ kind: "queue", name, data: data() }));
+      else put.run(...namedColumns({ kind: "queue", name, data: data() }));
     }
     this.#queues.clear();
   }

@@ -55,7 +55,7 @@ export const TABLE_OF_KIND: Readonly<Record<NamedRow["kind"], NamedTable>> = {
   queue: "queue",
 };
 
-export type RecordColumns = [
+export type NamedColumns = [
   kind: NamedRow["kind"],
   name: Uint8Array,
   crc: number,
@@ -138,14 +138,14 @@ export function sessionOf(
   throw corruptError(path, `session row ${place} fails its checksum`);
 }
 
-export function recordColumns({ kind, name, data }: NamedRow): RecordColumns {
+export function namedColumns({ kind, name, data }: NamedRow): NamedColumns {
   const bytes = fromLatin1(name);
   return [kind, bytes, crc32(data, crc32(bytes, crc32(kind))), data];
 }
 
 /** @throws {DkvError} DATA_CORRUPT, naming `path` */
 export function namedRowOf<Table extends NamedTable>(
-  [kind, name, crc, data]: RecordColumns,
+  [kind, name, crc, data]: NamedColumns,
   { table, path }: { table: Table; path: string },
 ): NamedRows[Table] {
   const isIntact = TABLE_OF_KIND[kind] === table && isBlob(name) &&

@@ -13,10 +13,10 @@ import { PageTable } from "./page_table.ts";
 import {
   leaseColumns,
   leaseOf,
+  namedColumns,
   type NamedRow,
   namedRowOf,
   type NamedTable,
-  recordColumns,
   TABLE_OF_KIND,
 } from "./row_codec.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -202,16 +202,16 @@ export class SqliteRows implements Rows {
   }
 
   removeSetting(row: Omit<SettingRow, "data">): void {
-    this.#removeRecord(row);
+    this.#removeNamed(row);
     this.#timeline.add({ type: "removeRow", row });
   }
 
   users(): UserRow[] {
-    return this.#records("user");
+    return this.#namedRows("user");
   }
 
   catalogueRows(): CatalogueRow[] {
-    return this.#records("catalogue");
+    return this.#namedRows("catalogue");
   }
 
   // ---------------------------------------------------------------- backups
@@ -397,15 +397,15 @@ export class SqliteRows implements Rows {
   /** Writes a named row, such as a user or a database. */
   #putNamed(row: NamedRow): void {
     const { put } = this.file.sql[TABLE_OF_KIND[row.kind]];
-    this.file.write(() => put.run(...recordColumns(row)));
+    this.file.write(() => put.run(...namedColumns(row)));
   }
 
-  #removeRecord({ kind, name }: Omit<NamedRow, "data">): void {
+  #removeNamed({ kind, name }: Omit<NamedRow, "data">): void {
     const { remove } = this.file.sql[TABLE_OF_KIND[kind]];
     this.file.write(() => remove.run(kind, fromLatin1(name)));
   }
 
-  #records<Table extends NamedTable>(table: Table) {
+  #namedRows<Table extends NamedTable>(table: Table) {
     return this.file.run(() => this.file.sql[table].all.all())
       .map((row) => namedRowOf(row, { table, path: this.#path }));
   }

@@ -7,7 +7,7 @@
  * | log time    | the leader's ticks (`log_clock.ts`)      | leases, the age of the history      |
  * | time of day | a majority's clocks (`wall_clock.ts`)    | keys with a TTL, queues, schedules  |
  *
- * The time of day is also called wall time. A _step_ here is a jump of that time (`store/eras.ts`).
+ * The time of day is also called wall time. `store/eras.ts` defines its jumps.
  *
  * @module
  */
@@ -22,9 +22,9 @@ import { CLOCK_ERROR_MS_MAX } from "../../store/eras.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { LogClock } from "./log_clock.ts";
 import {
+  jumpBetween,
   type LeaderClocks,
   majorityWallMs,
-  stepBetween,
 } from "./wall_clock.ts";
 
 /**
@@ -192,7 +192,7 @@ export class GroupClock {
   entryTimes(wallMs: number): EntryTimes {
     const timeMs = this.#options.logClock.nextEntryMs;
     const clocks = wallMs === 0 ? null : this.#clocksAt(wallMs);
-    const clockStepMs = clocks ? stepBetween(this.#clocks, clocks) : 0;
+    const clockStepMs = clocks ? jumpBetween(this.#clocks, clocks) : 0;
     return { timeMs, clockStepMs, clocks };
   }
 
@@ -207,11 +207,11 @@ export class GroupClock {
    * reading. The leader must then append an entry at once, so that the log shows when the jump
    * happened.
    */
-  detectStep(): boolean {
+  detectJump(): boolean {
     const wallMs = this.majorityWallMs;
     if (!wallMs) return false;
     const clocks = this.#clocksAt(wallMs);
-    if (stepBetween(this.#clocks, clocks) !== 0) return true;
+    if (jumpBetween(this.#clocks, clocks) !== 0) return true;
     this.#clocks = clocks;
     return false;
   }

@@ -1,17 +1,11 @@
 /**
- * Holds delay the automatic compaction for work that has begun, such as a long list, or a revert,
- * which gives keys the values of an earlier revision. The work's client renews each hold
- * (`client/keys/history_hold.ts`), so holds need no place in the log.
+ * Holds delay the automatic compaction for work that has begun, such as a long list or a revert.
+ * The work's client renews each hold (`client/keys/history_hold.ts`), so holds need no place in the
+ * log.
  *
  * Only the leader's holds count. But the replica that gets a hold tells all other replicas, since
- * any of them may be the next leader. All times here are log times, so no hold lapses while the
- * group has no leader.
- *
- * A new leader may have missed a hold, so it compacts only after each client has had to renew once.
- * A compaction may already be in the log when a hold arrives. Only a revert rules that out before
- * its first write, by waiting for a new log entry (`service/grpc/history.ts`). The hold of a stale
- * read goes to all nodes, since the read stays at its node even if that node is cut off
- * (`client/transport/node_affinity.ts`).
+ * any of them may be the next leader. Holds lapse by log time, so none lapses while the group has
+ * no leader.
  *
  * Backups and single responses use _pins_ instead. They read the rows of one replica, and a full
  * backup must also stop the removal of rows that are compacted already. Pins give way like holds,
@@ -62,7 +56,15 @@ export interface HistoryHoldsOptions {
   readonly outputs: { send(message: Message): void };
 }
 
-/** The holds that one replica knows. */
+/**
+ * The holds that one replica knows.
+ *
+ * A new leader may have missed a hold, so it compacts only after each client has had to renew once.
+ * A compaction may already be in the log when a hold arrives. Only a revert rules that out before
+ * its first write, by waiting for a new log entry (`service/grpc/history.ts`). The hold of a stale
+ * read goes to all nodes, since the read stays at its node even if that node is cut off
+ * (`client/transport/node_affinity.ts`).
+ */
 export class HistoryHolds {
   /** The time after which a client must renew its hold. */
   readonly renewalMs: number;

@@ -1,20 +1,8 @@
 /**
  * Frees the disk space of one replica. Each replica does that by itself, since no client can see
- * the difference. Every few ticks, the group (`group.ts`) calls three methods in this order:
- *
- * 1. `dropLog` drops applied entries from the Raft log. `log_retention.ts` says how many stay for
- *    followers that are behind. A member that gets a snapshot needs all entries after that
- *    snapshot, so the leader calls `keepLog`, and has the other replicas call it, too, with
- *    `askToKeepLog`. A split keeps the entries that its copy of this replica, the _standby_, still
- *    lacks. It also keeps the entries after its own entry, until a majority has the new shard. All
- *    such entries are dropped nevertheless if the log grows too large.
- * 2. `removeRows` deletes the rows of versions that the leader has compacted. Such a _removal_
- *    (`compaction.ts`) usually waits until it is worth its cost, and may take many ticks.
- * 3. `merge` lets the key index, an LSM tree, merge its layers. The versions whose rows are removed
- *    stay in the key index until a merge drops them.
- *
- * While a removal or a merge is under way, the group calls `removeRows` or `merge` in every tick.
- * An idle (quiescent) group never calls `dropLog`.
+ * the difference. It drops applied entries from the Raft log (`log_retention.ts`), removes the rows
+ * of compacted versions (`compaction.ts`), and lets the key index merge its layers, which drops
+ * these versions there, too.
  *
  * The less room the disk has (`../disk/room.ts`), the less this work waits. The rules of each level
  * also apply at the later levels:
@@ -120,7 +108,7 @@ export class Housekeeping {
   keepLog({ member, index }: KeepLog): void {
     const { core, clock } = this.#options;
     if (!membersOf(core.configuration).includes(member)) return;
-    this.#logRetention.hold(member, { index, tick: clock.ticks });
+    this.#logRetention.claim(member, { index, tick: clock.ticks });
   }
 
   /** Asks the other replicas to keep these entries, since any of them may be the next leader. */
@@ -152,7 +140,15 @@ export class Housekeeping {
     return handover.index;
   }
 
-  /** Drops applied entries from the log, but keeps some for followers that are behind. */
+  /**
+   * Drops applied entries from the log, but keeps some for followers that are behind.
+   *
+   * A split keeps the entries that its standby still lacks. It also keeps the entries after its own
+   * entry, until a majority has the new shard. All such entries are dropped nevertheless if the log
+   * grows too large.
+   *
+   * A quiescent group never calls this method.
+   */
   dropLog(): void {
     const { core, clock, disk, outputs, settings, step, store } = this.#options;
     disk.saveStoreState(store().state);
@@ -167,7 +163,7 @@ export class Housekeeping {
     });
     // Only the leader knows whether a member is still catching up after its snapshot.
     if (core.role === "leader") {
-      for (const kept of this.#logRetention.held) this.askToKeepLog(kept);
+      for (const kept of this.#logRetention.claims) this.askToKeepLog(kept);
     }
     const target = Math.min(unneeded, core.stableIndex);
     if (target < core.firstIndex) return;
@@ -177,7 +173,8 @@ export class Housekeeping {
 
   /**
    * Shortens the timeline and the message log (`../disk/message_log.ts`), and deletes one tick's
-   * share of the compacted rows if they are due.
+   * share of the compacted rows if they are due. Such a removal usually waits until it is worth its
+   * cost, and may take many ticks. Call this method in every tick meanwhile.
    */
   removeRows(): void {
     const { disk, jobs, logClock, outputs, store } = this.#options;
@@ -210,8 +207,8 @@ export class Housekeeping {
   }
 
   /**
-   * Continues the merges of the key index in the background. Writes cause most merges. This method
-   * asks for further merges, for three reasons:
+   * Continues the merges of the key index in the background; call it in every tick while a merge is
+   * under way. Writes cause most merges. This method asks for further merges, for three reasons:
    *
    * - `purge`: a removed version has stayed in the key index for `purgeDelayMs`. However few such
    *   versions there are, all layers are merged, so that no deleted key stays on the disk for ever.

@@ -3,8 +3,6 @@
  * (`base/resources/scheduler.ts`) runs such a job step by step, and lets Raft go on in between.
  * Without that, a large delete would hold up heartbeats until the followers elect another leader.
  *
- * These jobs are unrelated to the jobs of queues.
- *
  * @module
  */
 

@@ -16,9 +16,6 @@
  *   compactHistory   every few ticks, also while the group is idle
  * ```
  *
- * A _series_ is long work that goes through the log one command at a time (`step_series.ts`). Here,
- * a _step_ is one of these commands, except in `detectStep`, which detects a jump of the wall time.
- *
  * @module
  */
 
@@ -71,7 +68,7 @@ export interface LeaderDutiesOptions {
   readonly startRevision: number;
   readonly clock: Pick<
     GroupClock,
-    "majorityWallMs" | "ticksUntilExpiry" | "hasExpired" | "detectStep"
+    "majorityWallMs" | "ticksUntilExpiry" | "hasExpired" | "detectJump"
   >;
   readonly logClock: Pick<
     LogClock,
@@ -148,7 +145,7 @@ export class LeaderDuties {
     // Until this leader has committed an entry, its store may lack entries of earlier leaders.
     if (!core.canPropose || !core.hasCommittedInTerm) return;
     this.#identifyCluster();
-    if (this.#isLogTimeDue || clock.detectStep()) batcher.appendStamp();
+    if (this.#isLogTimeDue || clock.detectJump()) batcher.appendStamp();
     if (clock.hasExpired()) this.#expireKeys();
     planner.tick();
     for (const steps of this.#options.series) steps.tick();

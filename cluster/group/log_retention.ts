@@ -5,20 +5,19 @@
  * Usually, only the newest applied entries stay in the log: at most `catchUpEntries`, and at most
  * `catchUpBytesMax`. Sending a snapshot may take longer than writing that many entries. The entries
  * after the snapshot would then be gone by the time it is installed, and the member would need one
- * snapshot after another. So a _hold_ keeps these entries. It is unrelated to the holds of the
- * history.
+ * snapshot after another. So the member's _claim_ keeps these entries.
  *
  * ```text
  *   ──[ dropped ········ | kept for the member ········ | kept for every follower ]── applied index
  *                snapshot was made here              the usual limit
  * ```
  *
- * 1. While the leader offers a snapshot, it calls `hold` again and again. It also asks the other
+ * 1. While the leader offers a snapshot, it calls `claim` again and again. It also asks the other
  *    replicas to do so, since any of them may be the next leader.
- * 2. Each time that the leader asks `target`, it repeats that request for each hold in `held`. A
- *    follower ends a hold if no request has come for `FOLLOWER_HOLD_TICKS_MAX`.
- * 3. The leader ends a hold once the member has reached the usual limit or has left the group, or
- *    after `HOLD_TICKS_MAX` without progress and without a call of `hold`.
+ * 2. Each time that the leader asks `target`, it repeats that request for each claim in `claims`. A
+ *    follower ends a claim if no request has come for `FOLLOWER_CLAIM_TICKS_MAX`.
+ * 3. The leader ends a claim once the member has reached the usual limit or has left the group, or
+ *    after `CLAIM_TICKS_MAX` without progress and without a call of `claim`.
  *
  * @module
  */
@@ -32,10 +31,10 @@ import type { MemberProgress } from "../../replicate/status.ts";
  * Once its snapshot has arrived, the leader stops keeping entries for a member that has made no
  * progress for this many ticks. The entries would only take space.
  */
-const HOLD_TICKS_MAX = 1200;
+const CLAIM_TICKS_MAX = 1200;
 
 /** A follower stops keeping entries for a member this many ticks after it was last asked to. */
-const FOLLOWER_HOLD_TICKS_MAX = 300;
+const FOLLOWER_CLAIM_TICKS_MAX = 300;
 
 /**
  * A replica of this size takes seconds to load after a restart, in which a busy group writes more
@@ -90,10 +89,10 @@ function beforeLagging(
     .reduce((index, { match }) => Math.min(index, match), Infinity);
 }
 
-/** The holds of one replica, and the rules for dropping its log. */
+/** The claims of one replica, and the rules for dropping its log. */
 export class LogRetention {
   /** For each member: the index of its snapshot, and the last entry that it is known to have. */
-  readonly #held = new Map<
+  readonly #claims = new Map<
     MemberId,
     { index: Index; match: Index; renewedTick: number }
   >();
@@ -101,11 +100,11 @@ export class LogRetention {
   /**
    * Keeps the entries after `index` for a member that is sent a snapshot at that index or later.
    */
-  hold(
+  claim(
     member: MemberId,
     { index, tick }: { index: Index; tick: number },
   ): void {
-    this.#held.set(member, {
+    this.#claims.set(member, {
       index,
       match: index,
       renewedTick: tick,
@@ -113,17 +112,17 @@ export class LogRetention {
   }
 
   /** The members for which entries are kept, each with the index of its snapshot. */
-  get held(): { member: MemberId; index: Index }[] {
-    return [...this.#held].map(([member, { index }]) => ({ member, index }));
+  get claims(): { member: MemberId; index: Index }[] {
+    return [...this.#claims].map(([member, { index }]) => ({ member, index }));
   }
 
   /**
-   * The index up to which the log may be dropped. It also ends the holds that are over. Each rule
+   * The index up to which the log may be dropped. It also ends the claims that are over. Each rule
    * overrides the rules before it:
    *
    * 1. The usual limit: keep the newest `entriesMax` entries, and at most `catchUpBytesMax`, or
    *    `TIGHT_BYTES` on a tight disk. While a member of a large replica lags, only the bytes count.
-   * 2. Keep the entries of each hold, and the entries after `keptAfter`. With a hold or with
+   * 2. Keep the entries of each claim, and the entries after `keptAfter`. With a claim or with
    *    `keptAfter`, the replica counts as being _copied_.
    * 3. Drop the applied entries that are _outdated_: the journal has grown by more than
    *    `logBytesMax` since they were written. On a tight disk, that limit is `TIGHT_BYTES`, or
@@ -172,7 +171,7 @@ export class LogRetention {
     // The larger a replica is, the more is written while it is copied and loaded. With a fixed
     // limit, the copy of a large and busy replica would never catch up, and would be made again and
     // again.
-    const isCopied = this.#held.size > 0 || keptAfter < Infinity;
+    const isCopied = this.#claims.size > 0 || keptAfter < Infinity;
     const logBytesMax = isCopied && !isTight
       ? Math.max(LIMITS.logBytesMax, disk.rows.file.bytes)
       : LIMITS.logBytesMax;
@@ -209,18 +208,18 @@ export class LogRetention {
     },
   ): Index {
     let limit = target;
-    for (const [member, held] of this.#held) {
+    for (const [member, claim] of this.#claims) {
       const match = matchOf?.(member);
-      if (match !== undefined && match > held.match) {
-        held.match = match;
-        held.renewedTick = tick;
+      if (match !== undefined && match > claim.match) {
+        claim.match = match;
+        claim.renewedTick = tick;
       }
-      const ticks = tick - held.renewedTick;
+      const ticks = tick - claim.renewedTick;
       const isOver = matchOf === null
-        ? ticks > FOLLOWER_HOLD_TICKS_MAX
-        : match === undefined || match >= target || ticks > HOLD_TICKS_MAX;
-      if (isOver) this.#held.delete(member);
-      else limit = Math.min(limit, held.index);
+        ? ticks > FOLLOWER_CLAIM_TICKS_MAX
+        : match === undefined || match >= target || ticks > CLAIM_TICKS_MAX;
+      if (isOver) this.#claims.delete(member);
+      else limit = Math.min(limit, claim.index);
     }
     return limit;
   }

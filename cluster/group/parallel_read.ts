@@ -15,19 +15,7 @@
  * Both nodes respond after the read began, and terms never decrease. So when the read began, a
  * majority had not voted in a later term, no later leader existed, and this leader had every
  * acknowledged write. That is the argument for a read index (Raft thesis, 6.4), with the client as
- * the messenger. It needs no clocks, and holds in these cases, too:
- *
- * - The leader names the followers that count, by the newest configuration in its log, and by both
- *   halves of a joint configuration. Learners never count, and a node with a new disk is another
- *   member.
- * - A transfer of the leadership needs the vote of the leader or of the witness, which raises the
- *   voter's term.
- * - A statement names its cluster, the revision of its restore, and its group.
- * - If the key or its lease has expired, the leader deletes the key through the log first.
- * - The leader checks the permission as for any read. A refusal, or a read of an old revision,
- *   takes a read index.
- * - In a database with a limit of requests per second, no follower offers to confirm gets, because
- *   a repeated get would count twice.
+ * the messenger. It needs no clocks.
  *
  * @module
  */
@@ -63,7 +51,7 @@ export function isWitness({ core, member }: ParallelReader): boolean {
   return role === "follower" && voters.length <= 3 && voters.includes(member);
 }
 
-/** The _statement_ of this replica as a witness: a text with its current term and leader. */
+/** The statement of this replica as a witness. */
 export function ownStatement(group: ParallelReader): string {
   return statementOf(group, group.member);
 }
@@ -73,6 +61,19 @@ export function ownStatement(group: ParallelReader): string {
  * still follow it. If a witness made one of them after the read began, no later leader existed
  * then, and the value is linearizable. Empty if this replica may lack an acknowledged write, or if
  * this replica and one follower don't form a majority. The read then needs a read index.
+ *
+ * The argument of the opening comment holds in these cases, too:
+ *
+ * - The leader names the followers that count, by the newest configuration in its log, and by both
+ *   halves of a joint configuration. Learners never count, and a node with a new disk is another
+ *   member.
+ * - A transfer of the leadership needs the vote of the leader or of the witness, which raises the
+ *   voter's term.
+ * - If the key or its lease has expired, the leader deletes the key through the log first.
+ * - The leader checks the permission as for any read. A refusal, or a read of an old revision,
+ *   takes a read index.
+ * - In a database with a limit of requests per second, no follower offers to confirm gets, because
+ *   a repeated get would count twice.
  */
 export function confirmingStatements(group: ParallelReader): string[] {
   const { core, store, member } = group;

@@ -14,16 +14,6 @@
  * committed. So an election delays a write instead of making it fail, and no write is applied
  * twice.
  *
- * The store may also answer with a _provisional_ result: the command had no effect, and this node
- * must propose it again (`store/budgets/command_budget.ts`). There are three such results:
- *
- * - `SENT_BACK`: other writes have done so much work since this node checked the quota and the
- *   memory for the write that the node must check again, with the write's `Recheck`.
- * - `POSTPONED`: the command must run in a later log entry. It is queued again at once, and keeps
- *   its old check, so the store can still send it back.
- * - `AWAITS_EXPIRY`: the store must first delete many expired keys. The write is _held_ on this
- *   node until then (`held_writes.ts`), and then goes to its `Recheck`, if it has one.
- *
  * @see docs/decisions.md#any-node-accepts-writes-and-forwards-them
  * @module
  */
@@ -283,7 +273,17 @@ export class Proposals {
     else proposal.waiter.settle(outcome);
   }
 
-  /** Proposes a write again that the store hasn't run (`store/budgets/command_budget.ts`). */
+  /**
+   * Proposes a write again for which the store has answered with a _provisional_ result: the
+   * command had no effect (`store/budgets/command_budget.ts`). There are three such results:
+   *
+   * - `SENT_BACK`: other writes have done so much work since this node checked the quota and the
+   *   memory for the write that the node must check again, with the write's `Recheck`.
+   * - `POSTPONED`: the command must run in a later log entry. It is queued again at once, and keeps
+   *   its old check, so the store can still send it back.
+   * - `AWAITS_EXPIRY`: the store must first delete many expired keys. The write is _held_ on this
+   *   node until then (`held_writes.ts`), and then goes to its `Recheck`, if it has one.
+   */
   #repeat(
     { waiter, recheck, data, deadlineTick }: Proposal,
     result: Result,

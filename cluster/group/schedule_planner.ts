@@ -1,39 +1,11 @@
 /**
  * The leader's work for cron schedules: it computes when each runs next, and proposes that time.
- * Only the leader computes it, because nodes may have different rules for a time zone. In this
- * module, a _zone_ is always a time zone.
- *
- * Each schedule has a _timer_: a key whose deadline is the next occurrence. The store
- * (`store/queues/schedules.ts`) and the leader move the timer of a cron schedule through four
- * states:
- *
- * ```text
- *   state       marked by        what happens next                             new state
- *   unplanned   isUnplanned      planning finds the next occurrence            planned
- *                                planning finds none, and logs a warning       timeless
- *   planned     atMs > 0         the timer expires, and the schedule occurs    unplanned
- *                                it expires while the quota or disk is full    overdue
- *   timeless    none of these    a review finds the next occurrence            planned
- *   overdue     overdueMs > 0    the search lets the schedule occur            unplanned
- * ```
- *
- * The store itself plans a schedule with a fixed interval, so only the search concerns its timer.
- * The leader has three tasks:
- *
- * - _Planning_ takes the oldest unplanned timers, and computes the first occurrence after each
- *   timer's `afterMs`. There is none if the leader lacks the zone, or if the schedule never occurs
- *   again. A timer's `localMs` is the local time of the occurrence that was computed last. With
- *   that time, a leader with other rules for the zone neither repeats nor loses the occurrence.
- * - A _review_ begins when the leader is elected, when its rules are updated, and after a restore,
- *   because a time may have been computed months ago, with rules that have changed since. It
- *   corrects the times that older rules have given, and leaves the times of newer rules alone. It
- *   makes _passes_ over all timers, until a pass has nothing to propose or to wait for.
- * - The _search_ is a pass over all timers that looks for overdue ones, once there is room again.
- *
- * `tick` makes a step: a few milliseconds of each task, whose results it proposes as one command
- * `planSchedules`. One step is in the log at a time, and the next step follows at once. So only the
- * speed of the nodes limits the number of schedules, and a client's write never waits for more than
- * one step.
+ * Only the leader computes it, because nodes may have different rules for a time zone. `Schedules`
+ * in `store/queues/schedules.ts` defines timers and their states. `tick` makes a step: a few
+ * milliseconds of planning, of the review and of the search, whose results it proposes as one
+ * command `planSchedules`. One step is in the log at a time, and the next step follows at once. So
+ * only the speed of the nodes limits the number of schedules, and a client's write never waits for
+ * more than one step.
  *
  * @module
  */
@@ -108,7 +80,24 @@ function visitStep(
   return false;
 }
 
-/** Plans the schedules during one term of leadership. */
+/**
+ * Plans the schedules during one term of leadership.
+ *
+ * The store itself plans a schedule with a fixed interval, so only the search concerns its timer.
+ * The leader has three tasks:
+ *
+ * - _Planning_ takes the oldest unplanned timers, and computes the first occurrence after each
+ *   timer's `afterMs`. There is none if the leader lacks the time zone, or if the schedule never
+ *   occurs again; the timer is then timeless until a review finds an occurrence. A timer's
+ *   `localMs` is the local time of the occurrence that was computed last. With that time, a leader
+ *   with other rules for the zone neither repeats nor loses the occurrence.
+ * - A _review_ begins when the leader is elected, when its rules are updated, and after a restore,
+ *   because a time may have been computed months ago, with rules that have changed since. It
+ *   corrects the times that older rules have given, and leaves the times of newer rules alone. It
+ *   makes _passes_ over all timers, until a pass has nothing to propose or to wait for.
+ * - The _search_ is a pass over all timers that looks for overdue ones (`overdueMs` above 0), once
+ *   there is room again, and lets their schedules occur.
+ */
 export class SchedulePlanner {
   readonly #options: SchedulePlannerOptions;
   /** The latest review; null before the first tick. */

@@ -1,7 +1,8 @@
 /**
- * Lets the leader do long work through the log in steps, such as building an index. Only one step
- * is in the log at a time, so a client's write never waits for more than one step. The store knows
- * where to go on, so a repeated step does no harm.
+ * Lets the leader do long work through the log, such as building an index, as a _series_: each of
+ * its steps is one whole command, however often that command pauses. Only one step is in the log at
+ * a time, so a client's write never waits for more than one step. The store knows where to go on,
+ * so a repeated step does no harm.
  *
  * @module
  */

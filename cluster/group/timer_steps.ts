@@ -4,9 +4,8 @@
  * and deletes only one batch of expired keys. Without this module, a group without writes would get
  * only one entry in each tick, and its schedules would lose occurrences.
  *
- * So the leader proposes the command `expire` again and again. A _step_ here is one such command,
- * and not a part of a paused command. `StepSeries` (`step_series.ts`) keeps one step in the log at
- * a time. On each tick, and as soon as a step has succeeded, the first rule that applies decides:
+ * So the leader proposes the command `expire` again and again, as a series (`step_series.ts`). On
+ * each tick, and as soon as a step has succeeded, the first rule that applies decides:
  *
  * 1. If a timer is due, and the store isn't in the middle of a log entry (`isPaused`), the leader
  *    proposes a step. Each entry runs timers before its commands, so `expire` serves timers, too.

@@ -70,7 +70,7 @@ export interface LeaderClocks {
  * A jump forward is measured against the monotonic clock, and a jump back against log time. So a
  * stall of the process, which log time misses, looks like neither.
  */
-export function stepBetween(
+export function jumpBetween(
   last: LeaderClocks | null,
   next: LeaderClocks,
 ): number {

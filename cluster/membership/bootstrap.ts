@@ -2,30 +2,8 @@
  * Finds out how this node starts, by asking the other nodes what they know about the cluster. For
  * as long as the node runs, it also answers the same question for other nodes that start.
  *
- * Each question and each answer has the sender's _hello_, with which a node introduces itself
- * (`hello.ts`). The member id in a hello is empty if the sender has no data. The _founders_ are the
- * initial members of the cluster.
- *
- * **Asking.** `enrollment.ts` calls `decide`, with or without data in the directory:
- *
- * 1. A _round_ sends a question to the other nodes, and ends when each question has an answer or
- *    has failed. A node that has recently answered "no data" may be left out.
- * 2. {@linkcode decideStart} decides from the latest answer of each node. The node continues with
- *    its data, bootstraps a cluster, joins a cluster, stops with an error, or waits.
- * 3. If the node waits, the next round follows after a pause. _News_ ends the pause early: a node
- *    has a new hello, or is a new dialer (see below).
- * 4. Once an empty directory has its member id, `enrollment.ts` calls `announce`, which is news for
- *    the nodes that still wait.
- *
- * **Answering.** Anyone can send a question, with any hello. So `answer` stores a new hello in
- * `#seen` only after a _check_: a question back to the address that this node knows for the sender.
- * A node without data waits for the check before it answers; a node with data answers meanwhile.
- * `decideStart` and `problem` use the stored hellos.
- *
- * **Dialers.** A _dialer_ is a node that has opened a connection to this node. A node without data
- * adds a dialer to the nodes that it asks, if the dialer reports this node as a member
- * (`dialedBy`). That helps if the cluster has removed or moved all other nodes of the configuration
- * file.
+ * Each question and each answer has the sender's hello (`hello.ts`). The member id in a hello is
+ * empty if the sender has no data. `start_decision.ts` decides from the latest answer of each node.
  *
  * @module
  */
@@ -175,7 +153,10 @@ export class Bootstrap {
     this.#askAll(outcome);
   }
 
-  /** Runs one round of questions, and decides when all of them have an answer or have failed. */
+  /**
+   * Runs one _round_: it sends a question to the other nodes, and decides when each question has an
+   * answer or has failed. A node that has recently answered "no data" may be left out.
+   */
   #askAll(outcome: Outcome): void {
     const addresses = this.#addresses();
     const nowMs = this.#options.clock.nowMs();
@@ -215,7 +196,10 @@ export class Bootstrap {
     }
   }
 
-  /** Reports why the node must wait, and starts the next round of questions after a pause. */
+  /**
+   * Reports why the node must wait, and starts the next round of questions after a pause. _News_
+   * ends the pause early: a node has a new hello, or is a new dialer.
+   */
   #wait(reason: string, outcome: Outcome): void {
     const { clock, identity, log, onData, onWaiting } = this.#options;
     if (!identity().hasSeenData && hasData(this.#answers)) onData();
@@ -313,10 +297,10 @@ export class Bootstrap {
   }
 
   /**
-   * Call when another node dials this node while it waits. Without its data, this node would
-   * otherwise wait for ever if the cluster has removed or moved the nodes of its configuration
-   * file. The hello may be false, so the dialer counts only if the node at the address in the hello
-   * reports this node as a member.
+   * Call when a _dialer_, another node, opens a connection to this node while it waits. Without its
+   * data, this node would otherwise wait for ever if the cluster has removed or moved the nodes of
+   * its configuration file. The hello may be false, so the dialer counts only if the node at the
+   * address in the hello reports this node as a member.
    */
   dialedBy({ nodeId, address }: Hello): void {
     const { ask, data, identity } = this.#options;
@@ -403,7 +387,10 @@ export class Bootstrap {
     return helloOf(data(), { config, identity: identity() });
   }
 
-  /** Answers the question of another node. */
+  /**
+   * Answers the question of another node. A node without data first waits for the check of the
+   * hello (`#remember`); a node with data answers meanwhile.
+   */
   answer({ hello, timeoutMs: leftMs, respond }: Question): void {
     const { config, identity, data } = this.#options;
     // Leave half of the time for the response.

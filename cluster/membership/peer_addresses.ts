@@ -1,9 +1,7 @@
 /**
  * The other nodes: their addresses, and whether they may connect to this node and join the cluster.
  *
- * In this module, a _configuration_ is the list of the members of `default` in the Raft log, and
- * not the configuration file. A _hello_ is the message with which a node introduces itself
- * (`hello.ts`). Addresses come from these sources, in this order:
+ * Addresses come from these sources, in this order:
  *
  * ```text
  *   the replicated configuration    members that were added or moved while the cluster was running
@@ -15,24 +13,6 @@
  * The first source doesn't count for an address that is _stale_: it was stored before a node's data
  * directory was moved or copied (`stale_addresses.ts`). Such an address counts again once its node
  * connects and names it, or an operator gives it again.
- *
- * `isRejoined` is true for every member that has joined after the cluster was bootstrapped. An
- * _invitation_ is an entry of the configuration that stands for a node which an operator has added,
- * by its id or by its address alone, but which hasn't joined yet.
- *
- * `../host.ts` calls `checkMembers` and `recordStart` at the start. A new node then joins like
- * this:
- *
- * 1. The node connects. The handshake refuses it unless its address is known, or `mayJoin` makes an
- *    exception.
- * 2. `admit` checks that the node doesn't use an old or a wrong data directory, and remembers its
- *    hello until `disconnected`. If necessary, it learns the node's address from the hello.
- * 3. At the next tick, `update` notices the new address, computes all addresses (`current`), and
- *    passes them to `onAddresses`. This node then connects to the new node. `update` does the same
- *    after each change of the configuration.
- * 4. Every few ticks, `joinConnected` on the leader asks `default` to make the node a member.
- *
- * Steps 1 and 2 also apply to each connection from a member.
  *
  * @module
  */
@@ -60,7 +40,11 @@ import type { Configuration, MemberId } from "../../replicate/message.ts";
 import { invitationAt, type JoinRequest } from "../group/join.ts";
 import type { NodeAddress, StaleAddresses } from "./stale_addresses.ts";
 
-/** The group `default`, whose members are the nodes of the cluster. */
+/**
+ * The group `default`, whose members are the nodes of the cluster.
+ *
+ * Its _configuration_ is the list of these members in the Raft log.
+ */
 export interface MembersGroup {
   /** The newest configuration in the log, which may not be committed yet. */
   readonly latestConfiguration: Configuration;
@@ -370,7 +354,10 @@ export class PeerAddresses {
     );
   }
 
-  /** Whether a node that isn't in {@linkcode current} may connect anyway. */
+  /**
+   * Whether a node that isn't in {@linkcode current} may connect anyway. The handshake refuses any
+   * other node whose address is unknown.
+   */
   mayJoin(hello: Hello): boolean {
     // After a move, only the member itself can tell this node where it is.
     if (this.#withoutAddress.includes(hello.nodeId)) return true;
@@ -396,8 +383,9 @@ export class PeerAddresses {
   }
 
   /**
-   * Checks a node that connects, and returns the reason to refuse it. If there is none, it
-   * remembers the node's hello and returns null.
+   * Checks that a node that connects doesn't use an old or a wrong data directory, and returns the
+   * reason to refuse it. If there is none, it remembers the node's hello until
+   * {@linkcode disconnected}, and returns null.
    */
   admit(hello: Hello): string | null {
     const { main, identity, known, isConnected } = this.#options;

@@ -9,10 +9,6 @@
  *      └────────────── any other failure, after a pause ───────┘ └──┘ broken link: resumes
  * ```
  *
- * In every state, the sender repeats its _offer_, a message with the id and the size of the
- * snapshot, and the receiver answers whether it accepts. So a lost message changes nothing. Only a
- * leader begins to prepare a snapshot, but it finishes the snapshot in any role.
- *
  * A large copy may take longer than a connection or a term lasts. A snapshot has only committed
  * entries, so it is valid whoever leads, and all replicas keep the log that follows it.
  *
@@ -117,6 +113,11 @@ class Attempt {
   }
 }
 
+/**
+ * In every state, the sender repeats its _offer_, a message with the id and the size of the
+ * snapshot, and the receiver answers whether it accepts. So a lost message changes nothing. Only a
+ * leader begins to prepare a snapshot, but it finishes the snapshot in any role.
+ */
 export class OutgoingSnapshot {
   readonly #to: MemberId;
   readonly #options: OutgoingSnapshotOptions;

@@ -1,36 +1,10 @@
 /**
- * Gives this node the file of each new shard (_child_) of which it is a first member (_founder_).
+ * Gives this node the file of each child of which it is a founder (`splits.ts`).
  *
- * A replica of the shard that splits (_parent_) applies nothing after the split entry until its
- * node has the child's file, and has durably added the child to its list of replicas. The child is
- * then _listed_, or _created_. So a crash at any moment finds either that file, or a parent from
- * which the node can make the file again.
- *
- * `splits.ts` lists the steps of a whole split. On one founder, this ordinarily happens:
- *
- * 1. The catalogue begins the split. From now on, the child is _placed_ on this node, although the
- *    child gets its _placement_, its own record in the catalogue, only in step 5.
- * 2. `splits.ts` calls `prepare`, which starts a _standby_: a copy of the parent's file
- *    (`standby.ts`). On each tick, `advance` lets the standby follow the parent's log.
- * 3. The parent applies the split entry, which leaves a `Handover` in its store: the record of the
- *    child to create. The parent asks `hasChild`, gets false, and waits in `#stopped`.
- * 4. Once the standby has reached the split entry too, `advance` queues `#complete`, which _adopts_
- *    the standby as the child's file, and lists the child. The next `advance` wakes the parent.
- * 5. The parent's leader reports COMMIT to the catalogue, at any time after its own step 3. With
- *    the placement, `../replicas/replicas.ts` opens the child, and calls `takeLoader`. If the file
- *    isn't there yet, `isAwaited` keeps the node from creating an empty child.
- *
- * A founder leaves this path in these cases:
- *
- * - The standby is _lost_: it can't follow its parent any more, as when a snapshot has replaced the
- *   parent's store. `advance` discards the standby, so that `prepare` can start another.
- * - The standby has _failed_, as on a full disk. Before the split is decided, `splits.ts` aborts
- *   the split. Afterwards, `prepare` tries again after `RETRY_TICKS`. Once a majority has the
- *   child, a node with a failed standby gives up (`#forgone`), unless it is the only founder.
- * - The parent can't supply the file, as when a snapshot has taken the parent past the split entry.
- *
- * A founder that has given up, or whose parent can't supply the file, starts an empty child, which
- * gets a snapshot from the child's leader.
+ * A replica of the parent applies nothing after the split entry until its node has the child's
+ * file, and has durably added the child to its list of replicas. The child is then _listed_, or
+ * _created_. So a crash at any moment finds either that file, or a parent from which the node can
+ * make the file again.
  *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
@@ -96,6 +70,24 @@ interface Attempt {
   failedTick?: number;
 }
 
+/**
+ * Ordinarily, a founder _adopts_ its standby as the child's file once both the parent and the
+ * standby have reached the split entry. The child is _placed_ on this node from the beginning of
+ * the split, although it gets its _placement_, its own record in the catalogue, only when the
+ * parent's leader reports COMMIT. That may happen before this node has the file: see
+ * {@linkcode isAwaited}.
+ *
+ * A founder leaves this path in these cases:
+ *
+ * - The standby `isLost`. `advance` discards the standby, so that `prepare` can start another.
+ * - The standby has _failed_, as on a full disk. Before the split is decided, `splits.ts` aborts
+ *   the split. Afterwards, `prepare` tries again after `RETRY_TICKS`. Once a majority has the
+ *   child, a node with a failed standby gives up (`#forgone`), unless it is the only founder.
+ * - The parent can't supply the file, as when a snapshot has taken the parent past the split entry.
+ *
+ * A founder that has given up, or whose parent can't supply the file, starts an empty child, which
+ * gets a snapshot from the child's leader.
+ */
 export class ChildFiles {
   readonly #options: ChildFilesOptions;
   /** By the group of the child. */
@@ -117,8 +109,9 @@ export class ChildFiles {
   }
 
   /**
-   * Called by a parent that has just applied a split entry. Returns true if the parent may go on.
-   * Otherwise, the node makes the child's file, and then wakes the parent.
+   * Called by a parent that has just applied a split entry, which leaves a `Handover` in its store.
+   * Returns true if the parent may go on. Otherwise, the node makes the child's file, and then
+   * wakes the parent.
    */
   hasChild(parent: HostedReplica, handover: Handover): boolean {
     if (this.#mayPass(handover)) return true;

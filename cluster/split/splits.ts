@@ -1,8 +1,7 @@
 /**
- * Takes this node's steps in the splits that the catalogue lists. The shard that splits is the
- * _parent_, and the new shard is the _child_. The child's first replicas, its _founders_, are on
- * the nodes of the parent. Each of these nodes prepares a _standby_: a copy of the parent that
- * follows the parent's log (`standby.ts`).
+ * Takes this node's steps in the splits that the catalogue lists. The child's first replicas, its
+ * _founders_, are on the nodes of the parent. Each of these nodes prepares a standby
+ * (`standby.ts`).
  *
  * ```text
  *   each founder      checks its room, makes a standby ─▶ READY or ABORT       catalogue
@@ -20,29 +19,6 @@
  * for a tick or a poll: the parent's leader announces the commit of the split entry at once, the
  * child on its node asks for pre-votes at once, and the other nodes keep that request until they
  * have opened the child. `split_pauses.ts` has the clients' side.
- *
- * Each of these rules prevents a race. `store/ownership.ts`, `store/splits/trimming.ts`,
- * `client/databases/rerouting.ts` and `cluster/backup/shard_targets.ts` have further rules.
- *
- * - The split takes effect at the end of its entry. Otherwise, a later command of the same entry
- *   would run in both shards.
- * - The catalogue lists the child only after the split is committed, and a read checks the shard
- *   after its read index. So a deposed parent serves no read after the child has taken writes.
- * - An empty replica votes, but never campaigns, so replicas without data can't elect each other.
- * - Until the child has a majority, the parent sends no snapshot from after the split, and keeps
- *   its log within the usual limit. Otherwise, only one node might ever make the child.
- * - The child counts as placed on its founders' nodes from the first step on
- *   (`../replicas/replica_list.ts`). So a replay of the split doesn't overwrite a running child,
- *   and the child's file doesn't outlive its database.
- * - The copy starts again if a snapshot replaces the parent. A replica whose data differs from the
- *   other replicas refuses the split.
- * - Once a split is finished, a node creates an empty child, which gets a snapshot. So a node that
- *   was down for two splits doesn't wait for a chain of parents.
- * - The catalogue decides, and refuses an abort afterwards, so no abort races with the split entry.
- * - If a split is refused because the database is busy, the client's session doesn't keep that
- *   result. Otherwise, each retry would get the same refusal.
- * - Log time stands still while a replica waits for its copy, so no lease expires meanwhile.
- *
  * These cases are left open, and none of them loses data:
  *
  * - If the only node that has applied the split is down, and the next leader got a later snapshot,
@@ -98,6 +74,29 @@ export interface SplitsOptions extends Omit<ChildFilesOptions, "onProgress"> {
   readonly onFailure: (error: unknown) => void;
 }
 
+/**
+ * Each of these rules prevents a race. `store/ownership.ts`, `store/splits/trimming.ts`,
+ * `client/databases/rerouting.ts` and `cluster/backup/shard_targets.ts` have further rules.
+ *
+ * - The split takes effect at the end of its entry. Otherwise, a later command of the same entry
+ *   would run in both shards.
+ * - The catalogue lists the child only after the split is committed, and a read checks the shard
+ *   after its read index. So a deposed parent serves no read after the child has taken writes.
+ * - An empty replica votes, but never campaigns, so replicas without data can't elect each other.
+ * - Until the child has a majority, the parent sends no snapshot from after the split, and keeps
+ *   its log within the usual limit. Otherwise, only one node might ever make the child.
+ * - The child counts as placed on its founders' nodes from the first step on
+ *   (`../replicas/replica_list.ts`). So a replay of the split doesn't overwrite a running child,
+ *   and the child's file doesn't outlive its database.
+ * - The copy starts again if a snapshot replaces the parent. A replica whose data differs from the
+ *   other replicas refuses the split.
+ * - Once a split is finished, a node creates an empty child, which gets a snapshot. So a node that
+ *   was down for two splits doesn't wait for a chain of parents.
+ * - The catalogue decides, and refuses an abort afterwards, so no abort races with the split entry.
+ * - If a split is refused because the database is busy, the client's session doesn't keep that
+ *   result. Otherwise, each retry would get the same refusal.
+ * - Log time stands still while a replica waits for its copy, so no lease expires meanwhile.
+ */
 export class Splits {
   readonly children: ChildFiles;
   readonly pauses: SplitPauses;

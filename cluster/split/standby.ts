@@ -1,28 +1,10 @@
 /**
- * Makes the file of a new shard, the _child_, from this node's replica of the shard that splits,
- * the _parent_. The child must begin with the parent's state at one log entry, the _split entry_.
+ * Makes the file of a split's child from this node's replica of the parent. The child must begin
+ * with the parent's state at one log entry, the _split entry_.
  *
  * A large file takes long to copy and to verify, and the parent can't go past the split entry until
  * that is done. So the node makes the copy beforehand. This _standby_ then applies the same entries
  * as the parent, and has only a few entries left when the parent reaches the split entry.
- *
- * `child_files.ts` creates the standby and drives it. The standby works in scheduled steps:
- *
- * 1. The constructor has a worker copy the parent's file, once that file is committed.
- * 2. The standby loads the store of the copy, and applies the entries that the parent has applied
- *    meanwhile. Then `hasCaughtUp` is true, and `splits.ts` can report this node as ready.
- * 3. `follow` is called on every tick, and applies the parent's newer entries.
- * 4. The parent stops after the split entry. So does the standby, and `isAtSplit` is true.
- * 5. `adopt` makes the copy the child's file, which ends the standby.
- *
- * A standby can also stop early. It never continues afterwards: a retry takes a new standby.
- *
- * | Cause                                    | Outcome                                            |
- * | ---------------------------------------- | -------------------------------------------------- |
- * | the disk is full, or the worker fails    | the standby ends, and `failure` has the error      |
- * | damaged data, or another error in a step | the standby ends, and the parent fails instead     |
- * | the standby can't follow the parent      | `isLost` is true; `child_files.ts` calls `discard` |
- * | the child's file is no longer wanted     | `child_files.ts` calls `discard`                   |
  *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
@@ -75,6 +57,17 @@ export interface StandbyOptions {
   readonly onProgress: () => void;
 }
 
+/**
+ * A standby ends when it is adopted, or stops early. It never continues afterwards: a retry takes a
+ * new standby.
+ *
+ * | Cause                                    | Outcome                                            |
+ * | ---------------------------------------- | -------------------------------------------------- |
+ * | the disk is full, or the worker fails    | the standby ends, and `failure` has the error      |
+ * | damaged data, or another error in a step | the standby ends, and the parent fails instead     |
+ * | the standby can't follow the parent      | `isLost` is true; its owner calls `discard`        |
+ * | the child's file is no longer wanted     | its owner calls `discard`                          |
+ */
 export class Standby {
   readonly #options: StandbyOptions;
   /** The parent's store when the copy began. A snapshot replaces that object. */

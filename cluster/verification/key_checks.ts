@@ -1,38 +1,15 @@
 /**
  * Runs the checks of a node's key indexes (`store/key_index/key_sum.ts`), and finds out whether a
- * replica that has failed its check could be copied from a good replica. A _key index_ is a store's
- * tree of all its keys. A check reads all keys from the tree, and compares the sum of their hashes
- * with the sum that the writes have kept.
+ * replica that has failed its check could be copied from a good replica. A check reads all keys
+ * from the tree, and compares the sum of their hashes with the sum that the writes have kept.
  *
- * Three things begin a check:
- *
- * - `tick` begins the _first check_ of each new store.
- * - The regular verification of the node's files (`verified_files.ts`) calls `check`.
- * - `receive` begins an _answer_: a faster check of a group whose replica on another node has
- *   failed. A defect in dkv can strike all replicas alike, and their last checks may be a day old,
- *   so an earlier pass isn't enough.
- *
- * Failures and answers travel in the regular reports of the nodes. `cluster/load_reports.ts` calls
- * `reportTo` for each report that it sends, and `receive` for each report of another node:
+ * Failures and answers travel in the regular reports of the nodes (`cluster/load_reports.ts`):
  *
  * ```text
  *   node1   "g1 has failed" ──▶ node2, node3
  *   node2                       checks g1 now ── "g1 has passed" ──▶ node1
  *   node3                       checks g1 now ── "g1 has failed" ──▶ node1, which may be repaired
  * ```
- *
- * So node1 has a _verdict_ on each other running replica: passed, failed, or still unknown. Other
- * modules decide by these verdicts what becomes of node1's failed replica:
- *
- * ```text
- *   verdicts                       method          the failed replica
- *   one has passed                 hasPassedPeer   stops serving clients
- *   one has passed, none unknown   hasGoodSource   may be repaired, if its group can spare it
- *   all but a receiver's failed    isBestSource    may send that receiver a snapshot
- * ```
- *
- * Whatever the verdicts, a failed replica tries to hand its leadership over. It sends no snapshot
- * unless it `isBestSource`. So the copy for a repair comes from a replica that has passed.
  *
  * The checks take 4% of the time of a busy node, and about half the time of a quiet node. They
  * don't cover past revisions. A check never ends while programs add keys in descending order faster
@@ -89,6 +66,28 @@ interface Peer {
   readonly answers: Map<GroupId, Answer>;
 }
 
+/**
+ * Three things begin a check:
+ *
+ * - `tick` begins the _first check_ of each new store.
+ * - The regular verification of the node's files (`verified_files.ts`) calls `check`.
+ * - `receive` begins an _answer_: a faster check of a group whose replica on another node has
+ *   failed. A defect in dkv can strike all replicas alike, and their last checks may be a day old,
+ *   so an earlier pass isn't enough.
+ *
+ * This node has a _verdict_ on each other running replica: passed, failed, or still unknown. Other
+ * modules decide by these verdicts what becomes of this node's failed replica:
+ *
+ * ```text
+ *   verdicts                       method          the failed replica
+ *   one has passed                 hasPassedPeer   stops serving clients
+ *   one has passed, none unknown   hasGoodSource   may be repaired, if its group can spare it
+ *   all but a receiver's failed    isBestSource    may send that receiver a snapshot
+ * ```
+ *
+ * Whatever the verdicts, a failed replica tries to hand its leadership over. It sends no snapshot
+ * unless it `isBestSource`. So the copy for a repair comes from a replica that has passed.
+ */
 export class KeyChecks {
   readonly #options: KeyChecksOptions;
   /** The stores whose first check has begun. A start, a snapshot and a split make new stores. */

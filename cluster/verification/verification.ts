@@ -1,20 +1,11 @@
 /**
  * Verifies all files of a node regularly, so that damage in data that nobody reads is found while
- * other copies exist. A pass reads the file of each replica, then checks each key index, which is a
- * store's tree of all its keys (`key_checks.ts`), and then reads the journal. It wakes no idle
- * replica (`../replicas/dormancy.ts`).
+ * other copies exist. A pass reads the file of each replica, then checks each key index
+ * (`key_checks.ts`), and then reads the journal. It wakes no idle replica
+ * (`../replicas/dormancy.ts`).
  *
  * A start verifies the same files, and counts as the first pass. So the node needn't remember its
  * passes, however often it restarts.
- *
- * The repair of a file begins by stopping its replica, or the whole node. If that would cost a
- * group its majority, a damaged byte that nobody reads would cause an outage, and nothing could be
- * repaired. So such a file stays in use, with a warning. That is safe, because every read checks
- * its own rows. But the node must not restart meanwhile, because a start would find the damage.
- *
- * A repair also waits for this node's _turn_: a recurring period in which no other node begins a
- * repair (`repair_turns.ts`). If two nodes stopped their replicas of one group at once, each would
- * count on the other for the majority.
  *
  * A worker reads one file at a time, and pauses so that it works for 2% of the time. Such a share
  * suits every disk, and needs no setting. But SQLite checks the structure of a file in one
@@ -218,6 +209,16 @@ export class Verification {
 
   /**
    * Begins the repair of a file, or keeps the file in use. False if the repair must await a turn.
+   *
+   * The repair of a file begins by stopping its replica, or the whole node. If that would cost a
+   * group its majority, a damaged byte that nobody reads would cause an outage, and nothing could
+   * be repaired. So such a file stays in use, with a warning. That is safe, because every read
+   * checks its own rows. But the node must not restart meanwhile, because a start would find the
+   * damage.
+   *
+   * A repair also waits for this node's _turn_: a recurring period in which no other node begins a
+   * repair (`repair_turns.ts`). If two nodes stopped their replicas of one group at once, each
+   * would count on the other for the majority.
    */
   #tryToSettle({ file, error }: Damage): boolean {
     const { hasRepairTurn, logger } = this.#options;

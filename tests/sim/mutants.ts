@@ -1243,7 +1243,7 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--only clockJump",
     what: "a time is searched among the stamps of clocks that have jumped",
     file: "store.ts",
-    find: "this.#state.shiftMs += stepMs;",
+    find: "this.#state.shiftMs += jumpMs;",
     replace: "",
   },
   {

@@ -14,8 +14,8 @@ Deno.test("log retention: keeps the log from the oldest snapshot whose member ha
       tick,
     });
   assertEquals(limit(200), 200);
-  retention.hold("b", { index: 100, tick: 1 });
-  retention.hold("c", { index: 150, tick: 1 });
+  retention.claim("b", { index: 100, tick: 1 });
+  retention.claim("c", { index: 150, tick: 1 });
   assertEquals(limit(200), 100);
   assertEquals(limit(90), 90, "never drops more than the target");
   matches.set("b", 160);
@@ -31,18 +31,18 @@ Deno.test("log retention: gives up on a member after a while", () => {
   const retention = new LogRetention();
   const limit = (tick: number) =>
     retention.limit(200, { matchOf: () => 40, tick });
-  retention.hold("b", { index: 100, tick: 10 });
+  retention.claim("b", { index: 100, tick: 10 });
   assertEquals([limit(11), limit(1210), limit(1211)], [100, 100, 200]);
-  retention.hold("b", { index: 100, tick: 10 });
-  retention.hold("b", { index: 120, tick: 20 });
+  retention.claim("b", { index: 100, tick: 10 });
+  retention.claim("b", { index: 120, tick: 20 });
   assertEquals(limit(21), 120, "a newer snapshot replaces the older one");
 });
 
 Deno.test("log retention: a follower keeps entries while it is asked to", () => {
   const retention = new LogRetention();
   const limit = (tick: number) => retention.limit(200, { matchOf: null, tick });
-  retention.hold("b", { index: 50, tick: 0 });
-  retention.hold("b", { index: 50, tick: 200 });
+  retention.claim("b", { index: 50, tick: 0 });
+  retention.claim("b", { index: 50, tick: 200 });
   assertEquals([limit(500), limit(501)], [50, 200]);
 });
 
@@ -50,7 +50,7 @@ Deno.test("log retention: the time limit doesn't run while the member catches up
   const retention = new LogRetention();
   const limit = (match: number, tick: number) =>
     retention.limit(900, { matchOf: () => match, tick });
-  retention.hold("b", { index: 100, tick: 0 });
+  retention.claim("b", { index: 100, tick: 0 });
   assertEquals([limit(200, 1000), limit(300, 2000)], [100, 100]);
   assertEquals(limit(300, 4000), 900);
 });
@@ -102,7 +102,7 @@ Deno.test("log retention: during a snapshot or a split, the log may get as large
   for (const times of [1, 3]) {
     const log = { entries, replicaBytes: times * LIMITS.logBytesMax };
     const sending = new LogRetention();
-    sending.hold("b", { index: 0, tick: 1 });
+    sending.claim("b", { index: 0, tick: 1 });
     const kept = [
       keptEntries(sending, { ...log, match: 0 }),
       keptEntries(new LogRetention(), { ...log, match: entries, keptAfter: 0 }),
@@ -120,6 +120,6 @@ Deno.test("log retention: a nearly full disk keeps up to 16 MiB for a snapshot",
     return keptEntries(retention, log) * ENTRY_BYTES / MIB;
   };
   assertEquals(keptMib(40), 1);
-  retention.hold("b", { index: 0, tick: 1 });
+  retention.claim("b", { index: 0, tick: 1 });
   assertEquals([keptMib(10), keptMib(40)], [10, 16]);
 });
