@@ -1,9 +1,8 @@
 /**
- * Raft as a pure, synchronous state machine. It is called the _core_, and the class that drives it
- * is called the _group_ (`cluster/group/group.ts`). The group passes inputs to
- * {@linkcode Replica.step}, and performs the effects that the core returns. A _step_ here is one
- * such call. The core uses no I/O and no clock, and all randomness comes from a seed, so the same
- * inputs always produce the same effects.
+ * Raft as a pure, synchronous state machine, the _core_. Its group (`cluster/group/group.ts`)
+ * passes inputs to {@linkcode Replica.step}, and performs the effects that the core returns. The
+ * core uses no I/O and no clock, and all randomness comes from a seed, so the same inputs always
+ * produce the same effects.
  *
  * This module compares terms, holds elections and changes roles. It passes the replication of the
  * log on to `replicate/leader.ts` and `replicate/follower.ts`.
@@ -16,16 +15,6 @@
  * (2014), with these refinements from etcd's raft: pre-vote, check-quorum, ignoring vote requests
  * while the leader is alive, and conflict hints in rejected appends. In addition, a follower whose
  * connection from the leader ends campaigns without waiting for the timeout.
- *
- * ```text
- *                timeout              majority            majority
- *   follower --------------> preCandidate --> candidate ----------> leader
- *      ^  ^--- lost, or another leader -+--------+                     |
- *      +---------- higher term, no contact to a majority, removed -----+
- * ```
- *
- * A follower that still gets heartbeats ignores a campaign, so one broken link causes no election.
- * A frozen or unplugged leader closes no connection, and is replaced only after the timeout.
  *
  * @module
  */
@@ -82,6 +71,16 @@ const READ_TIMEOUTS_MAX = 3;
  * The Raft state machine of one member. `Group` in `cluster/group/group.ts` adds the disk, the
  * network and the replicated state. Only the group calls {@linkcode step}; all other code gets the
  * replica as a {@linkcode ReplicaStatus}, which describes the getters.
+ *
+ * ```text
+ *                timeout              majority            majority
+ *   follower --------------> preCandidate --> candidate ----------> leader
+ *      ^  ^--- lost, or another leader -+--------+                     |
+ *      +---------- higher term, no contact to a majority, removed -----+
+ * ```
+ *
+ * A follower that still gets heartbeats ignores a campaign, so one broken link causes no election.
+ * A frozen or unplugged leader closes no connection, and is replaced only after the timeout.
  */
 export class Replica implements ReplicaStatus {
   readonly #options: ReplicaOptions;

@@ -3,7 +3,7 @@
  * machine. To the main thread, a freeze during an fsync looks just like a slow disk. So a second
  * thread, the watchdog, counts the time in which it runs. A slow disk or a busy event loop doesn't
  * stop the watchdog, and a freeze does. The watchdog sleeps, and adds to its count each time that
- * it wakes. One such round is a _step_ of the watchdog.
+ * it wakes, which ends one _round_.
  *
  * A freeze concerns the whole process, so all nodes in a process share one watchdog. The watchdog
  * also tells other nodes that this process is slow rather than frozen: see `pulse.ts`.
@@ -19,14 +19,14 @@ import {
   AWAKE_MS,
   HAS_STARTED,
   MUST_STOP,
+  ROUND_MS,
   SLOTS,
-  STEP_MS,
   UNREAD_TARGETS,
 } from "./watchdog_state.ts";
 import type { PulseTarget } from "./pulse.ts";
 
-/** A shorter freeze goes unnoticed. The watchdog's count may lag by two of its steps. */
-const FREEZE_MS_MIN = 2.5 * STEP_MS;
+/** A shorter freeze goes unnoticed. The watchdog's count may lag by two of its rounds. */
+const FREEZE_MS_MIN = 2.5 * ROUND_MS;
 /** How often the main thread looks for a freeze, if no measurement makes it look earlier. */
 const CHECK_MS = 1000;
 
@@ -62,8 +62,8 @@ class Watchdog {
     this.#readAtMs = nowMs;
     this.#awakeMs = awakeMs;
     if (!wasCounting || passedMs - countedMs < FREEZE_MS_MIN) return 0;
-    // Up to one step of the counted time may have passed before the last call.
-    return passedMs - Math.max(0, countedMs - STEP_MS);
+    // Up to one round of the counted time may have passed before the last call.
+    return passedMs - Math.max(0, countedMs - ROUND_MS);
   }
 
   addPulseTarget(target: PulseTarget): void {

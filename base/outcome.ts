@@ -1,10 +1,7 @@
 /**
- * Errors for an operation that consists of several calls. Once one call has changed something, the
- * operation must not fail with an error whose `noEffect` is true, even if a later call does:
- * `DkvError.noEffect` promises the program that nothing was changed.
- *
- * Here, an _operation_ is a whole task, such as the delete of a range in batches, and a _step_ is
- * one of its calls.
+ * Errors for a task that consists of several calls, such as the delete of a range in batches. Once
+ * one call has changed something, the task must not fail with an error whose `noEffect` is true,
+ * even if a later call does: `DkvError.noEffect` promises the program that nothing was changed.
  *
  * @module
  */
@@ -32,7 +29,7 @@ export class LeftoverError extends DkvError {
 }
 
 /**
- * Runs an operation whose steps call `noteChange` when they have changed something, or may have.
+ * Runs a task, which calls `noteChange` when one of its calls has changed something, or may have.
  * From then on, an error that claims to have had no effect becomes an
  * {@linkcode OutcomeUnknownError}. `known` describes the changes.
  */
@@ -50,12 +47,12 @@ export async function inSteps<T>(
 }
 
 /**
- * Awaits a step that follows a change. If the step fails, its error becomes an
+ * Awaits a call that follows a change. If the call fails, its error becomes an
  * {@linkcode OutcomeUnknownError}, because the operation as a whole has had an effect. `known` says
  * what was changed.
  */
-export function afterChange<T>(step: Promise<T>, known: string): Promise<T> {
-  return step.catch((cause) =>
+export function afterChange<T>(call: Promise<T>, known: string): Promise<T> {
+  return call.catch((cause) =>
     Promise.reject(new OutcomeUnknownError(cause, known))
   );
 }

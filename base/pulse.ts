@@ -56,13 +56,13 @@ const IS_ANSWERED = 2;
 const IS_CLOSED = 3;
 const SLOTS = 4;
 
-/** What the watchdog has measured in one _step_: the time since it last woke from its sleep. */
-export interface WatchdogStep {
+/** What the watchdog has measured in one round: the time since it last woke from its sleep. */
+export interface WatchdogRound {
   /** Unix time, the only clock that threads have in common. A jump of it costs a few pulses. */
   readonly wallMs: number;
-  /** The length of the step. */
+  /** The length of the round. */
   readonly passedMs: number;
-  /** The CPU time that the whole process has used in the step. */
+  /** The CPU time that the whole process has used in the round. */
   readonly cpuMs: number;
 }
 
@@ -103,8 +103,8 @@ export class PulseState {
     Atomics.store(this.#slots, IS_ANSWERED, 1n);
   }
 
-  /** On the watchdog: call after each step. Returns true if a pulse is due. */
-  step({ wallMs, passedMs, cpuMs }: WatchdogStep): boolean {
+  /** On the watchdog: call after each round. Returns true if a pulse is due. */
+  round({ wallMs, passedMs, cpuMs }: WatchdogRound): boolean {
     const dueMs = Number(Atomics.load(this.#slots, TICK_DUE_MS));
     const isStalled = dueMs > 0 && wallMs - dueMs >= STALL_MS_MIN;
     const hasBacklog = Atomics.load(this.#slots, HAS_BACKLOG) === 1n;

@@ -19,4 +19,4 @@ export const MUST_STOP = 2;
 export const UNREAD_TARGETS = 3;
 export const SLOTS = 4;
 /** The watchdog updates its count at least this often. */
-export const STEP_MS = 200;
+export const ROUND_MS = 200;

@@ -10,28 +10,9 @@
  *   (`cluster/replicas/moves.ts`)
  * ```
  *
- * Every node has a `Balancing`, and calls `tick` on every tick and `receive` for every report.
- * Every node adds up how long the other members are down. Only the leader of `default` takes these
- * steps, every `DECIDE_TICKS`:
- *
- * 1. `#isDecisionDue` skips steps 2 to 4 while nothing changes, but for at most `unevenMs`.
- * 2. `state` joins the members, the catalogue and the last report about each group.
- * 3. The balancer decides. Each decision is proposed once, as the group's new list of hosts. The
- *    first host should lead, so a transfer of leadership only reorders the list.
- * 4. `placement/split_advice.ts` may name a shard to split, and the leader begins that split.
- * 5. The leadership of `default` itself goes to the place that an operator has chosen, if any.
- *
- * On every tick, that leader also runs `split/split_coordinator.ts`, which decides whether a split
- * that has begun will happen. A node that stops leading forgets the reports about groups, and
- * discards its balancer, advisor and coordinator.
- *
- * A report about a group is _current_ for `REPORT_TICKS_MAX`. A _dormant_ group is idle, and most
- * reports leave it out (`replicas/dormancy.ts`), so any report of the same node renews that time.
- * Without a current report, the balancer sees a group without a leader and without load. The size
- * and the voters of a group come from its last report, however old.
- *
- * During a move, the catalogue lists a group's new replica as `incoming`, and the replicas that the
- * group is leaving as `former`.
+ * Every node adds up how long the other members are down. Only the leader of `default` decides. A
+ * node that stops leading forgets the reports about groups, and discards its balancer, advisor and
+ * coordinator.
  *
  * @module
  */
@@ -165,7 +146,19 @@ export class Balancing {
     this.#main = options.main;
   }
 
-  /** Call on every tick. */
+  /**
+   * Call on every tick.
+   *
+   * The leader of `default` runs `split/split_coordinator.ts` on every tick, and does the following
+   * every `DECIDE_TICKS`:
+   *
+   * 1. `#isDecisionDue` skips items 2 to 4 while nothing changes, but for at most `unevenMs`.
+   * 2. `state` joins the members, the catalogue and the last report about each group.
+   * 3. The balancer decides. Each decision is proposed once, as the group's new list of hosts. The
+   *    first host should lead, so a transfer of leadership only reorders the list.
+   * 4. `placement/split_advice.ts` may name a shard to split, and the leader begins that split.
+   * 5. The leadership of `default` itself goes to the place that an operator has chosen, if any.
+   */
   tick(): void {
     if (++this.#ticks % DECIDE_TICKS === 0) this.#noteDown();
     if (!this.#main.isLeader) {
@@ -268,6 +261,12 @@ export class Balancing {
     }
   }
 
+  /**
+   * A report about a group is _current_ for `REPORT_TICKS_MAX`. Most reports leave out a dormant
+   * group (`replicas/dormancy.ts`), so any report of the same node renews that time. Without a
+   * current report, the balancer sees a group without a leader and without load. The size and the
+   * voters of a group come from its last report, however old.
+   */
   #isCurrent({ host, tick, isDormant }: Report): boolean {
     const confirmedTick = isDormant ? this.#heardTicks.get(host)! : tick;
     return this.#main.ticks - confirmedTick <= REPORT_TICKS_MAX;

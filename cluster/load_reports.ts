@@ -10,25 +10,6 @@
  *   the load of the groups that it leads      ──▶ the leader of `default` (`balancing.ts`)
  * ```
  *
- * A report has the _state_ of the node's replicas, which is the first line above, and their _load_,
- * which is the last line. To save work, most reports leave out the dormant replicas, which are idle
- * and get no ticks (`cluster/replicas/dormancy.ts`). `tick` sends three kinds of report:
- *
- * | Kind     | When                               | State of         | Load of (leaders only)    |
- * | -------- | ---------------------------------- | ---------------- | ------------------------- |
- * | regular  | every `REPORT_TICKS`               | the non-dormant  | the non-dormant           |
- * | complete | instead of a regular report        | all replicas     | all replicas              |
- * | early    | in between, if there is a change   | all replicas     | shards with a new range   |
- *
- * An early report goes out if the state has changed, which the node checks every `NEWS_TICKS`. It
- * goes out at once if it is _urgent_: another node has just connected, or this node leads `default`
- * and has found a change in which followers are silent or behind.
- *
- * A complete report follows each change that could leave another node without the facts about the
- * dormant replicas: a new term or leader of `default`, a replica that begins or ceases to be
- * dormant, an urgent report, or the arrival of a changed report. Without such a change, a report is
- * complete every `COMPLETE_TICKS`.
- *
  * @module
  */
 
@@ -134,6 +115,26 @@ export interface LoadReportsOptions {
   readonly onReport: (report: LoadReport) => void;
 }
 
+/**
+ * A report has the _state_ of the node's replicas, which says on which of them a majority can rely,
+ * and the _load_ of the groups that it leads. To save work, most reports leave out the dormant
+ * replicas (`replicas/dormancy.ts`). `tick` sends three kinds of report:
+ *
+ * | Kind     | When                               | State of         | Load of (leaders only)    |
+ * | -------- | ---------------------------------- | ---------------- | ------------------------- |
+ * | regular  | every `REPORT_TICKS`               | the non-dormant  | the non-dormant           |
+ * | complete | instead of a regular report        | all replicas     | all replicas              |
+ * | early    | in between, if there is a change   | all replicas     | shards with a new range   |
+ *
+ * An early report goes out if the state has changed, which the node checks every `NEWS_TICKS`. It
+ * goes out at once if it is _urgent_: another node has just connected, or this node leads `default`
+ * and has found a change in which followers are silent or behind.
+ *
+ * A complete report follows each change that could leave another node without the facts about the
+ * dormant replicas: a new term or leader of `default`, a replica that begins or ceases to be
+ * dormant, an urgent report, or the arrival of a changed report. Without such a change, a report is
+ * complete every `COMPLETE_TICKS`.
+ */
 export class LoadReports {
   readonly #options: LoadReportsOptions;
   #ticks = 0;

@@ -2,17 +2,6 @@
  * Finds the service for a database. Every node accepts requests for every database, but has the
  * data of only some: it passes the other requests on to a node that has it.
  *
- * An ordinary call uses the router in this order:
- *
- * 1. `proxyTo` names the node to which the call is passed on, if there is one. Its docstring has
- *    the rules. That node asks its own router, and may pass the call on again. The call's `Hop`
- *    names the nodes that it has passed, so it never travels in a loop.
- * 2. If the call stays here although this node can't serve it yet (`expectsReplica`), it waits in
- *    `waitForReplica`: until the replica has opened, or the node has connected to another replica,
- *    for at most `requestTimeoutMs`. Only etcd's calls that require a leader fail at once.
- * 3. `serviceOf` returns the service of this node's replica, or throws the reason why there is
- *    none. `errorFor` corrects that error if the client's database has been replaced.
- *
  * A replica that the catalogue places on a node may be absent there: it is still loading, or was
  * set aside as damaged. A replica whose link to the leader is broken counts as absent, too. The
  * node that serves in its place is a _detour_ (`cluster/group/detours.ts`).
@@ -22,11 +11,8 @@
  * watches that don't require a leader stay, and may have to wait for the link.
  *
  * While a replica moves from one node to another, both nodes pass new calls on to the group's
- * replicas that stay. Such a call carries the _epoch_, or version of the catalogue, in which the
- * receiving replica was placed.
- *
- * The name of a shard, such as `events#2/4/2`, has the shard's number, how many shards the client
- * knows, and the _base_: the number of shards at creation (`proto/formats/shard_layout.ts`).
+ * replicas that stay. Such a call carries the epoch of the catalogue in which the receiving replica
+ * was placed.
  *
  * @module
  */
@@ -63,7 +49,10 @@ const POLL_MS = 20;
 export interface Hop {
   /** The version of the catalogue that the receiver needs at least, to know of its replica. */
   readonly epoch: number;
-  /** The nodes that have passed the request on. */
+  /**
+   * The nodes that have passed the request on. So a request never travels in a loop, although each
+   * node asks its own router.
+   */
   readonly via: readonly string[];
 }
 
@@ -188,7 +177,11 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     );
   }
 
-  /** @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_INVALID, NO_LEADER, UNREACHABLE */
+  /**
+   * The service of this node's replica. Throws the reason if there is none.
+   *
+   * @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_INVALID, NO_LEADER, UNREACHABLE
+   */
   serviceOf(name: string): Service {
     const group = this.groupOf(name);
     const service = this.#services.get(group);
@@ -217,7 +210,8 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
    * Waits while a request has no replica to go to, as after a restart of this node. Without the
    * wait, the request would fail, and etcd's clients don't repeat a write. Returns early if the
    * call ends, and after `requestTimeoutMs` at the latest. `hasTarget` tells whether the request
-   * can be passed on to another node now.
+   * can be passed on to another node now. Only etcd's calls that require a leader don't wait, and
+   * fail at once.
    */
   async waitForReplica(
     name: string,

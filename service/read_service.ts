@@ -8,34 +8,6 @@
  * 3. The node's `ReadQueue` runs the steps of the read, when the node has time and memory.
  * 4. This service counts the bytes of the result for `dkv top`, and closes the views.
  *
- * The methods reject with the errors of `ReadGate.open` and `ReadQueue.run`. They differ in the
- * shape of the result:
- *
- * ```text
- *   get             one entry; it takes one step, and so needs no views
- *   queryIndex      one page of an index
- *   scan            one part of a filter or of totals
- *   count           the number of keys in a range
- *   query           the result of a transaction that only reads
- *   readNow         a small result, computed at once: it isn't queued, and its bytes aren't counted
- *   read            a result of bounded size, computed in steps
- *   readQueues      the same, for queues of messages
- *   list            any number of pages, at the pace of the client
- *   respond         one encoded response of any size, sent in pieces
- *   respondFrom     the same, for data other than ranges
- *   respondToQuery  the same, for a transaction that only reads
- * ```
- *
- * The last three take a `layout`, the function by which a protocol lays out its response. Their
- * views stay open until the response needs the store no longer, which can be after they resolve.
- *
- * Some callers do the first stages themselves. A pipeline (`grpc/pipeline.ts`) waits at the gate,
- * and then calls `getAfterWait` or `queryIndexAfterWait`. A write passes its result and open views
- * to `respondWith`. Streams that get their data in another way call `countSent` or `countEvents`.
- *
- * The `kind` of a read tells the queue which budget for unread responses must have room: "key" for
- * small reads, "range" for other reads, and "nextPage" for the later steps of a list.
- *
  * @module
  */
 
@@ -147,6 +119,28 @@ const ENTRIES_AT_ONCE = 40;
 /** How many entries a query visits in each step. A full page takes a little fewer. */
 const ENTRIES_PER_STEP = 1.2 * LIMITS.listPageEntries;
 
+/**
+ * The methods reject with the errors of `ReadGate.open` and `ReadQueue.run`. They differ in the
+ * shape of the result:
+ *
+ * ```text
+ *   get             one entry; it takes one step, and so needs no views
+ *   queryIndex      one page of an index
+ *   scan            one part of a filter or of totals
+ *   count           the number of keys in a range
+ *   query           the result of a transaction that only reads
+ *   readNow         a small result, computed at once: it isn't queued, and its bytes aren't counted
+ *   read            a result of bounded size, computed in steps
+ *   readQueues      the same, for queues of messages
+ *   list            any number of pages, at the pace of the client
+ *   respond         one encoded response of any size, sent in pieces
+ *   respondFrom     the same, for data other than ranges
+ *   respondToQuery  the same, for a transaction that only reads
+ * ```
+ *
+ * The last three take a `layout`, the function by which a protocol lays out its response. Their
+ * views stay open until the response needs the store no longer, which can be after they resolve.
+ */
 export class ReadService {
   readonly #gate: ReadGate;
   readonly #queue: ReadQueue;

@@ -27,10 +27,10 @@ import { catchUp } from "./gate.ts";
 /** How long the replica keeps compacted rows for a backup whose client doesn't read on. */
 const STALLED_PIN_MS = 60_000;
 /**
- * How long the replica keeps compacted rows for the next incremental backup of a _follower_, which
- * here is a client that runs `dkv backup --follow`.
+ * How long the replica keeps compacted rows for the next incremental backup of `dkv backup
+ * --follow`.
  */
-const FOLLOWER_PIN_MS = 3000;
+const INCREMENTAL_PIN_MS = 3000;
 /** A full section starts over if a compaction has removed its rows, but at most this often. */
 const RESTARTS_MAX = 3;
 /** Above this many writes per second on the node, a full backup slows down. */
@@ -69,7 +69,7 @@ export interface ReplicaReaderOptions {
 
 export class ReplicaReader {
   readonly #options: ReplicaReaderOptions;
-  readonly #followerPins = new WeakMap<ReadGate, Cancel>();
+  readonly #incrementalPins = new WeakMap<ReadGate, Cancel>();
   #load = { sampledMs: 0, commands: 0, isBusy: false };
 
   constructor(options: ReplicaReaderOptions) {
@@ -166,7 +166,7 @@ export class ReplicaReader {
           { priority: this.#priorityOf(request) },
         );
       }
-      if (request.cursors.size > 0) this.#pinForFollower(gate, view);
+      if (request.cursors.size > 0) this.#pinForIncremental(gate, view);
       return next.value;
     } catch (error) {
       if (!hasCode(error, "DATA_CORRUPT")) throw error;
@@ -182,9 +182,12 @@ export class ReplicaReader {
    * Keeps the changes after an incremental section for a while, because `dkv backup --follow` will
    * soon ask for them. Without the pin, a compaction in between would force a full section.
    */
-  #pinForFollower(gate: ReadGate, view: BackupView): void {
-    this.#followerPins.get(gate)?.();
-    this.#followerPins.set(gate, pin(view, view.revision, FOLLOWER_PIN_MS));
+  #pinForIncremental(gate: ReadGate, view: BackupView): void {
+    this.#incrementalPins.get(gate)?.();
+    this.#incrementalPins.set(
+      gate,
+      pin(view, view.revision, INCREMENTAL_PIN_MS),
+    );
   }
 
   /**

@@ -16,11 +16,6 @@
  * decides which stream sends next, `stream_ids.ts` knows which ids have been used, and
  * `flood_guard.ts` stops a peer that sends too many control frames.
  *
- * Normally, received data renews the window of its stream. The application can stop a peer by
- * _pausing_ a stream, whose window is then not renewed until `resume`. If the limits have
- * `initialWindowBytes`, each stream begins paused, with that window. For a stream with a
- * `manualWindow`, received data never renews the window, and the application calls `resume` itself.
- *
  * @see docs/decisions.md#the-server-speaks-http2-itself
  * @module
  */
@@ -281,6 +276,12 @@ export class Http2Connection<Owner> {
 
   /**
    * Ends the pause of a stream, and renews its window if the peer has used more than half of it.
+   *
+   * Normally, received data renews the window of its stream. The application can stop a peer by
+   * _pausing_ a stream, whose window is then not renewed until `resume`. If the limits have
+   * `initialWindowBytes`, each stream begins paused, with that window. For a stream with a
+   * `manualWindow`, received data never renews the window, and the application calls `resume`
+   * itself.
    */
   resume(stream: Http2Stream<Owner>): void {
     const { windowBytes } = stream.manualWindow ?? this;

@@ -1,7 +1,7 @@
 /**
  * The state of one stream of an HTTP/2 connection, and the events that `connection.ts` reports to
- * its application, such as a node's server or the client's transport. A _tick_ here is about a
- * second.
+ * its application, such as a node's server or the client's transport. Times count the calls of
+ * `Http2Connection.tick`, about one a second.
  *
  * @module
  */

@@ -7,8 +7,8 @@
  *   slice: step, step, step ─▶ pause, if the priority has a share ─▶ sockets are read ─▶ slice …
  * ```
  *
- * A _job_ here is one piece of long work, such as a large read, which runs as a series of steps.
- * Each job has a priority (`POLICIES`).
+ * A _job_ of the scheduler is one piece of long work, such as a large read, which runs as a series
+ * of steps. Each job has a priority (`POLICIES`).
  *
  * Each priority has its own slices, so no priority starves another. A priority with a _share_, such
  * as 25%, pauses after each slice for long enough to use only that share of the time.

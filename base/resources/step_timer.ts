@@ -8,25 +8,22 @@
  * store that asks it needs no clock. The sums differ between replicas, so the timer may decide
  * where work pauses, but never a replicated result.
  *
- * A step ends after 10 ms of reads, however little it has done. Generators learn that from their
- * meter (`work.ts`); only code that can't yield, such as a callback that visits the keys of a page,
- * asks the timer itself.
- *
- * Counts and searches in the store's index of keys also add an estimate of their time, which
- * depends on how many layers that index has on this replica (`store/lsm/layer.ts`). Their units of
- * work can't depend on the layers, because all replicas must count the same work.
- *
- * When the time is up, a command only pauses, and later goes on to the same key as on every other
- * replica. A page of keys that the store returns may end early, but a list or a range then reads
- * further pages, up to its limit. A watcher may get a revision in several parts, which etcd's API
- * joins unless the watch allows fragments.
- *
  * @module
  */
 
 /** How long one step of a node may read. With a warm cache, few steps get near it. */
 export const STEP_READ_MS = 10;
 
+/**
+ * A step ends after 10 ms of reads, however little it has done. Generators learn that from their
+ * meter (`work.ts`); only code that can't yield, such as a callback that visits the keys of a page,
+ * asks the timer itself.
+ *
+ * When the time is up, a command only pauses, and later goes on to the same key as on every other
+ * replica. A page of keys that the store returns may end early, but a list or a range then reads
+ * further pages, up to its limit. A watcher may get a revision in several parts, which etcd's API
+ * joins unless the watch allows fragments.
+ */
 export class StepTimer {
   readonly #allowanceMs: number;
   readonly #onRunOut: (() => void) | undefined;
@@ -49,6 +46,12 @@ export class StepTimer {
     return this.#spentMs >= this.#allowanceMs;
   }
 
+  /**
+   * Adds the time of a read. Counts and searches in the store's index of keys also add an estimate
+   * of their time, which depends on how many layers that index has on this replica
+   * (`store/lsm/layer.ts`). Their units of work can't depend on the layers, because all replicas
+   * must count the same work.
+   */
   add(ms: number): void {
     const hadRunOut = this.hasRunOut;
     this.#spentMs += ms;

@@ -1,10 +1,7 @@
 /**
- * The program of the watchdog thread of `../freezes.ts`. In each _step_, the watchdog sleeps
- * briefly, counts the time in which it has run, and sends the pulses that are due. A pulse tells
- * another node that this node is running, although its messages are late (`../pulse.ts`).
- *
- * The count is in shared memory, in the slot `AWAKE_MS`. A slow disk or a busy main thread doesn't
- * stop the count, but a freeze of the whole process does, so the main thread can tell them apart.
+ * The program of the watchdog thread of `../freezes.ts`. In each round, the watchdog sleeps
+ * briefly, counts the time in which it has run in the shared slot `AWAKE_MS`, and sends the pulses
+ * that are due (`../pulse.ts`).
  *
  * @module
  */
@@ -13,14 +10,14 @@ import {
   AWAKE_MS,
   HAS_STARTED,
   MUST_STOP,
-  STEP_MS,
+  ROUND_MS,
   UNREAD_TARGETS,
 } from "../watchdog_state.ts";
-import { PulseState, type PulseTarget, type WatchdogStep } from "../pulse.ts";
+import { PulseState, type PulseTarget, type WatchdogRound } from "../pulse.ts";
 import { PulseConnection } from "./pulse_connection.ts";
 
 /** With a longer sleep, the first pulse of a stall could come after the election timeout. */
-const SLEEP_MS = STEP_MS / 2;
+const SLEEP_MS = ROUND_MS / 2;
 
 /** A node that gets pulses. It has a connection only while the messages to it are late. */
 interface Receiver {
@@ -58,7 +55,7 @@ async function run(): Promise<void> {
     const now = { nowMs: Math.round(performance.now()), cpuMs: usedCpuMs() };
     const passedMs = now.nowMs - last.nowMs;
     // A much longer sleep than intended means that the process didn't run.
-    if (passedMs < 2 * STEP_MS) Atomics.add(shared, AWAKE_MS, passedMs);
+    if (passedMs < 2 * ROUND_MS) Atomics.add(shared, AWAKE_MS, passedMs);
     const cpuMs = now.cpuMs - last.cpuMs;
     hasSockets = sendPulses({ wallMs: Date.now(), passedMs, cpuMs });
     last = now;
@@ -66,12 +63,12 @@ async function run(): Promise<void> {
 }
 
 /** Returns true if a connection is open, or is about to close. */
-function sendPulses(step: WatchdogStep): boolean {
+function sendPulses(round: WatchdogRound): boolean {
   let hasSockets = false;
   for (const receiver of receivers) {
     const { target, state } = receiver;
     if (receiver.connection?.isClosed) receiver.connection = null;
-    if (state.step(step)) {
+    if (state.round(round)) {
       receiver.connection ??= new PulseConnection(
         target,
         () => state.answered(),

@@ -6,39 +6,11 @@
  *   If it replaces the leader's replica, the leadership goes to the new replica.
  * - `transferLeadership`: another replica of a group becomes its leader.
  *
- * One call of `decide` builds a model of the cluster (`planned_cluster.ts`), and enters each
- * decision there, so that the later decisions see it. It has three phases:
- *
- * 1. `repairReplicas` mends groups whatever the load, the most urgent of the `REASONS` first.
- * 2. `#placeLeader` brings leaders to the places that operators have chosen for them.
- * 3. `#balance` makes the nodes more even, and prefers transfers, which copy nothing. To avoid
- *    moves that would soon be undone, it acts only on nodes that have had too much or too little
- *    for `unevenMs`, and then doesn't move the same group for `restMs`.
- *
  * Like the Raft core, it has no clock, no random numbers and no I/O. What it remembers between two
  * calls only delays decisions, so a new leader can begin without it.
  *
- * A _draining_ node is a node from which an operator wants all replicas moved away. A group's
- * _former_ replicas are the replicas that it is moving away from, which may still be members.
- *
- * In the model, a group's `hosts` are where the catalogue wants replicas, its `voters` are the
- * hosts that vote now, and its `replicas` are the nodes of the `hosts` that still exist. A group
- * `isFixed` if it gets no further transfer or balancing move in this call. A node `isAvailable` if
- * it is up, has disk space and isn't draining. It `mustLeave` if it is draining or has been down
- * for long. Its `amounts` are its load, bytes, replicas and leaders. The _conflicts_ of replicas
- * are a penalty for the machines and zones that they share (`placement.ts`).
- *
- * A move from the _source_ c to the _target_ d passes these states (`cluster/replicas/moves.ts`):
- *
- * ```text
- *                      hosts   voters  hasFormer  isMoving
- *   before             a b c   a b c   no         no
- *   d copies the data  a b d   a b c   yes        yes
- *   d has replaced c   a b d   a b d   yes        yes
- *   after              a b d   a b d   no         no
- * ```
- *
- * A group that only gains a replica `isMoving`, too, but has no former replica.
+ * `planned_cluster.ts` defines the model in which it plans. The _conflicts_ of replicas are a
+ * penalty for the machines and zones that they share (`placement.ts`).
  *
  * @module
  */
@@ -150,6 +122,15 @@ export class Balancer {
   /**
    * Returns the next changes, at most one per group. A group that is already moving is only changed
    * if its move has failed.
+   *
+   * One call of `decide` builds a model of the cluster (`planned_cluster.ts`), and enters each
+   * decision there, so that the later decisions see it. It has three phases:
+   *
+   * 1. `repairReplicas` mends groups whatever the load, the most urgent of the `REASONS` first.
+   * 2. `#placeLeader` brings leaders to the places that operators have chosen for them.
+   * 3. `#balance` makes the nodes more even, and prefers transfers, which copy nothing. To avoid
+   *    moves that would soon be undone, it acts only on nodes that have had too much or too little
+   *    for `unevenMs`, and then doesn't move the same group for `restMs`.
    */
   decide(state: ClusterState): Decision[] {
     const cluster = new PlannedCluster(state, this.#options.replaceAfterMs);
@@ -469,7 +450,21 @@ function needsOf(cluster: PlannedCluster): Need[] {
   return needs;
 }
 
-/** Finds a move whose target can't complete it. The balancer then redirects or undoes the move. */
+/**
+ * Finds a move whose target can't complete it. The balancer then redirects or undoes the move.
+ *
+ * A move from the _source_ c to the _target_ d passes these states (`cluster/replicas/moves.ts`):
+ *
+ * ```text
+ *                      hosts   voters  hasFormer  isMoving
+ *   before             a b c   a b c   no         no
+ *   d copies the data  a b d   a b c   yes        yes
+ *   d has replaced c   a b d   a b d   yes        yes
+ *   after              a b d   a b d   no         no
+ * ```
+ *
+ * A group that only gains a replica `isMoving`, too, but has no former replica.
+ */
 function failedMove(
   { nodes }: PlannedCluster,
   planned: PlannedGroup,

@@ -13,31 +13,11 @@
  * the catalogue that it is based on, so it says nothing about replicas that were placed later. It
  * is discarded when the connection ends, because the node may have restarted.
  *
- * A replica that doesn't count has a _shortfall_, and `#shortfall` picks the worst. A group's
- * _spare_ replicas are the replicas that count, minus a majority. The answers differ in which
- * shortfalls they overlook (`despite`): permission to stop a node must be cautious, but an alarm
- * must not be false.
- *
- * | Answer                                | Overlooks                                            |
- * | ------------------------------------- | ---------------------------------------------------- |
- * | `mayStop`, `mayLeave`, `isReplicated` | nothing                                              |
- * | `refusalToRemove`                     | nothing, except "not voting" in `default`            |
- * | `failuresTolerated`, `weakest`        | `UNKNOWN`, but only to raise a negative count to 0   |
- * | `zoneLosses`                          | nothing, but marks what rests on missing reports     |
- * | `withoutMajority`, `healthOf`         | `INTACT`                                             |
- *
- * In a new group (`#isNew`), the answers that overlook `UNKNOWN` or `INTACT` overlook every
- * shortfall but "unreachable".
- *
  * No flag forces the removal of a member that a group needs, because an empty directory may only be
  * a wrong `--data`. An operator deletes the lost database instead.
  *
  * The status, the console, `dkv_failures_tolerated` and the refusals of `dkv member` all use this
  * count, and notice a change within about a second.
- *
- * While a group moves, its `replicas` in the catalogue are where it should be. They include the
- * new, _incoming_ replica, which may not vote yet. Its `former` replicas are leaving, and may still
- * vote.
  *
  * @module
  */
@@ -165,6 +145,23 @@ interface CachedResults {
   zoneLosses?: { readonly zones: string; readonly losses: readonly ZoneLoss[] };
 }
 
+/**
+ * A replica that doesn't count has a _shortfall_, and `#shortfall` picks the worst. A group's
+ * _spare_ replicas are the replicas that count, minus a majority. The answers differ in which
+ * shortfalls they overlook (`despite`): permission to stop a node must be cautious, but an alarm
+ * must not be false.
+ *
+ * | Answer                                | Overlooks                                            |
+ * | ------------------------------------- | ---------------------------------------------------- |
+ * | `mayStop`, `mayLeave`, `isReplicated` | nothing                                              |
+ * | `refusalToRemove`                     | nothing, except "not voting" in `default`            |
+ * | `failuresTolerated`, `weakest`        | `UNKNOWN`, but only to raise a negative count to 0   |
+ * | `zoneLosses`                          | nothing, but marks what rests on missing reports     |
+ * | `withoutMajority`, `healthOf`         | `INTACT`                                             |
+ *
+ * In a new group (`#isNew`), the answers that overlook `UNKNOWN` or `INTACT` overlook every
+ * shortfall but "unreachable".
+ */
 export class Redundancy {
   readonly #options: RedundancyOptions;
   /** The running members of `default`, each with its last report; null until the first one. */

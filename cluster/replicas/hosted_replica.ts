@@ -2,31 +2,7 @@
  * A running replica of one group: connects the group to its node's Ready cycles, network and
  * snapshots. `replicas.ts` opens and removes the replicas of a node.
  *
- * The node passes in what happens: `tick`, `receive`, and `lost` or `delayed` for trouble with a
- * connection. `wake` includes the replica in the node's next Ready cycle (`ready_cycles.ts`), in
- * which the group handles such inputs. The group acts through the callbacks of `#outputs`. The
- * replica itself handles the snapshots that it sends and receives. It has three states:
- *
- * ```text
- *   awake ── settle returns a state ─▶ dormant       awake or dormant ── halt ─▶ halted
- *     ▲                                   │
- *     └───────── rouse, skipTicks ────────┘
- * ```
- *
- * - An _awake_ replica gets ticks. If its group is idle, the group can become _quiescent_: it sends
- *   no heartbeats (`../group/quiescence.ts`). `dormancy.ts` then has `settle` called, to learn
- *   whether the replica has work left.
- * - A _dormant_ replica gets no ticks. A use, a near deadline or a change of its surroundings, such
- *   as the node's connections, _rouses_ it. `skipTicks` then makes up for the missed ticks. Despite
- *   its name, `wake` isn't this change of state.
- * - A _halted_ replica writes and sends nothing, for good. `replicas.ts` halts a replica when the
- *   node stops or removes it, and after an error that was passed to `fail`. That error stops the
- *   whole node, unless it is damage to the own file of a replica other than `default`.
- *
- * A replica can go on running with two kinds of damage: `isDamaged` and `hasFailedCheck`. With
- * either, it reports itself as unfit to lead, and begins no snapshot for another replica. The
- * exception is a failed check that all other running replicas but the receiver share: the replica
- * then sends a snapshot, because there is no better source.
+ * The replica itself handles the snapshots that it sends and receives.
  *
  * @module
  */
@@ -230,6 +206,28 @@ export interface ReplicaLinks {
   readonly roomBytes: () => number;
 }
 
+/**
+ * A replica has three states:
+ *
+ * ```text
+ *   awake ── settle returns a state ─▶ dormant       awake or dormant ── halt ─▶ halted
+ *     ▲                                   │
+ *     └───────── rouse, skipTicks ────────┘
+ * ```
+ *
+ * - An _awake_ replica gets ticks, even if its group is quiescent (`../group/quiescence.ts`).
+ * - A _dormant_ replica gets no ticks (`dormancy.ts`). A use, a near deadline or a change of its
+ *   surroundings, such as the node's connections, _rouses_ it. `skipTicks` then makes up for the
+ *   missed ticks.
+ * - A _halted_ replica writes and sends nothing, for good. `replicas.ts` halts a replica when the
+ *   node stops or removes it, and after an error that was passed to `fail`. That error stops the
+ *   whole node, unless it is damage to the own file of a replica other than `default`.
+ *
+ * A replica can go on running with two kinds of damage: `isDamaged` and `hasFailedCheck`. With
+ * either, it reports itself as unfit to lead, and begins no snapshot for another replica. The
+ * exception is a failed check that all other running replicas but the receiver share: the replica
+ * then sends a snapshot, because there is no better source.
+ */
 export class HostedReplica {
   readonly group: Group;
   readonly disk: ReplicaStorage;
@@ -238,7 +236,7 @@ export class HostedReplica {
   readonly initialShard: InitialShard | undefined;
   readonly incoming: IncomingSnapshots;
   readonly counts: ReplicaCounts;
-  /** Schedules a Ready cycle. */
+  /** Schedules a Ready cycle. To end the dormancy, use `rouse`. */
   readonly wake: () => void;
   /** Call with any error of the group or its disk. */
   readonly fail: (error: unknown) => void;

@@ -1,47 +1,20 @@
 /**
  * All replicas of a node, with one way to open, verify, load and remove them. `default` opens
- * first, because its catalogue says which other replicas belong here. `../host.ts` calls `tick`,
- * which keeps three things in agreement:
+ * first, because its catalogue says which other replicas belong here. Each tick keeps three things
+ * in agreement:
  *
- * - The catalogue says which replicas are _placed_ on this node. It has three lists for a group:
- *   the `replicas` that the group should have, the `former` replicas that it is moving away from,
- *   which may still be members, and its first members, the `founders`.
+ * - The catalogue says which replicas are _placed_ on this node.
  * - The _list_, on disk, says which replicas this node has created (`replica_list.ts`). By the
  *   list, the node tells a lost file from a new replica.
  * - A {@linkcode Slot}, in memory, has the state of each replica that the node has begun to open.
  *
- * ```text
- *   opening ── store loaded in steps ─▶ running ── left its group ──▶ deleted
- *      └────────────▶ damaged ◀────────────┘
- *                        └── left its group ──▶ file set aside; the balancer places a new replica
- * ```
- *
- * 1. At the start, and after the catalogue has changed, a tick begins `#reconcile`. It first
- *    deletes each listed replica that is no longer placed here, and then opens each placed replica
- *    that has no slot yet.
- * 2. _Opening:_ `#open` creates the file if a new replica has none, opens the file, and adds a new
- *    replica to the list. If the disk is full, a later tick tries again. `#start` then loads the
- *    store, while the file is verified in the background.
- * 3. _Running:_ `#run` starts the replica, which gets messages and ticks from then on.
- * 4. _Damaged:_ the errors of a replica go to `#fail`, which stops either this replica or the node.
- *    On later ticks, `#leave` proposes to take a damaged replica out of its group. Step 1 then
- *    removes the replica.
- *
- * Invariant: a replica that may have lost a vote or an entry never runs again under its id, or it
- * could vote twice in one term. A damaged replica stays silent, as if it had crashed, until a
- * majority has removed it from its group. Its file is kept until then, because it may be the last
- * copy of some writes.
- *
- * The repair needs nothing but the steps that move a replica to another node (`moves.ts`). The
- * price: a group without a majority of intact replicas doesn't repair itself, and an operator can
- * restore the damaged file only until the journal needs the space of its log.
+ * The repair of a damaged replica needs nothing but the steps that move a replica to another node
+ * (`moves.ts`). The price: a group without a majority of intact replicas doesn't repair itself, and
+ * an operator can restore the damaged file only until the journal needs the space of its log.
  *
  * Damage of the journal or of `default.db` stops the node instead, which must then join as a new
  * member, and copy its intact replicas again, too. The replica of `default` is the node's
  * membership itself, and has the users and the catalogue that the other replicas depend on.
- *
- * An idle group is _quiescent_: it sends no heartbeats (`../group/quiescence.ts`). Its replica may
- * then become _dormant_, and gets no ticks until it is _awake_ again (`dormancy.ts`).
  *
  * @module
  */
@@ -147,7 +120,19 @@ type ReplicaSpec =
   & Omit<HostedReplicaOptions, "disk" | "onFailure" | "rouse">
   & Required<Pick<ReplicaStorageOptions, "ifEmpty">>;
 
-/** The state of one replica, from when the node begins to open it until the node deletes it. */
+/**
+ * The state of one replica, from when the node begins to open it until the node deletes it.
+ *
+ * ```text
+ *   opening ── store loaded in steps ─▶ running ── left its group ──▶ deleted
+ *      └────────────▶ damaged ◀────────────┘
+ *                        └── left its group ──▶ file set aside; the balancer places a new replica
+ * ```
+ *
+ * `#open` creates the file if a new replica has none, opens the file, and adds a new replica to the
+ * list. If the disk is full, a later tick tries again. `#start` then loads the store, while the
+ * file is verified in the background. Once it runs, the replica gets messages and ticks.
+ */
 interface Slot {
   readonly spec: ReplicaSpec;
   /** Null until the file is open, and after damage. */
@@ -156,7 +141,14 @@ interface Slot {
   replica: HostedReplica | null;
   /** True once the whole file has been read, and no damage was found. */
   isVerified: boolean;
-  /** The error that showed the file to be damaged; null if there was none. */
+  /**
+   * The error that showed the file to be damaged; null if there was none.
+   *
+   * Invariant: a replica that may have lost a vote or an entry never runs again under its id, or it
+   * could vote twice in one term. A damaged replica stays silent, as if it had crashed, until a
+   * majority has removed it from its group. Its file is kept until then, because it may be the last
+   * copy of some writes.
+   */
   damage: Error | null;
 }
 
@@ -720,9 +712,10 @@ export class Replicas {
   // ---------------------------------------------------------------- following the catalogue
 
   /**
-   * Deletes and opens replicas until they match the catalogue, which may change meanwhile. Both
-   * actions need a commit of `default`, which is impossible while `default` is in the middle of a
-   * log entry. They also give way to a split, for which clients wait. A later tick starts over.
+   * Deletes each listed replica that is no longer placed here, and then opens each placed replica
+   * without a slot, until they match the catalogue, which may change meanwhile. Both actions need a
+   * commit of `default`, which is impossible while `default` is in the middle of a log entry. They
+   * also give way to a split, for which clients wait. A later tick starts over.
    */
   *#reconcile(): DiskSteps {
     const { epoch } = this.#catalogue;

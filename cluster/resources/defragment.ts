@@ -10,20 +10,6 @@
  * (`../disk/disk_steps.ts`). A phase that meets an obstacle gives up without an error, and the next
  * phase begins.
  *
- * SQLite commits into its write-ahead log, and a _checkpoint_ copies that log into the file. These
- * states of the commits (`../disk/commits.ts`) and of the log (`../disk/wal.ts`) steer the phases:
- *
- * - _Overdue:_ the open transaction takes too much memory, or too much space for a full disk.
- *   Phases 1 and 2 commit before they go on.
- * - _Postponed:_ the commit has failed for lack of space. Phases 1 and 2 give up if that happens to
- *   the commit that they need.
- * - _Held up_ or _pinned:_ a reader of an older state keeps a checkpoint from copying the log.
- *   Phase 3 moves no pages while the log is pinned. Unless the disk is tight or full, it also moves
- *   no pages while the log is held up and has a backlog.
- * - _Backlog:_ the checkpoints are behind or held up. Phase 2 tries to empty the log, and gives up
- *   if a reader or a full disk makes the backlog stay.
- * - _Frozen:_ the file is about to be replaced or deleted. All phases give up.
- *
  * @module
  */
 
@@ -80,6 +66,18 @@ export function defragment(
   return promise;
 }
 
+/**
+ * These states of the commits (`../disk/replica_storage.ts`) and of the write-ahead log
+ * (`../disk/wal.ts`) steer the phases:
+ *
+ * - Phases 1 and 2 make an overdue commit before they go on. They give up if the commit that they
+ *   need is postponed.
+ * - Phase 3 moves no pages while the log is pinned. Unless the disk is tight or full, it also moves
+ *   no pages while the log is held up and has a backlog.
+ * - If the log has a backlog, phase 2 tries to empty it, and gives up if a reader or a full disk
+ *   makes the backlog stay.
+ * - All phases give up once the file is frozen.
+ */
 class Defragmentation {
   readonly #replica: ReplicaWithFile;
   readonly #disk: ReplicaStorage;

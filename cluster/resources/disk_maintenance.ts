@@ -1,27 +1,9 @@
 /**
  * The disk work of a node that no client waits for: commits of the SQLite files, releasing the
- * journal, and noticing when the disk becomes full or has space again.
- * The disk's room has ordered levels: `ample`, `limited`, `tight`, `full`, and three worse levels.
- * `cluster/disk/room.ts` has their thresholds, `ROOM_BYTES`, and says what the node does at each.
- *
- * The node calls `tick`, which does this in order:
- *
- * 1. It measures the free space: every `SPACE_RETRY_TICKS`, and on each tick while `mayFill`.
- * 2. Now and then, it asks the groups with old records in the journal to give those records up.
- * 3. If the replicas together have too many uncommitted changes, it makes their larger commits due.
- * 4. It schedules the commits that are due. On a full disk, it regularly schedules all commits.
- * 5. Unless the disk is full, it lets `FileShrinker` return free pages to the file system.
- *
- * Each measurement (`#checkSpace`) also decides whether the disk is full:
- *
- * - The disk becomes full at once if `#spareBytes` is below `ROOM_BYTES.full`, if the storage of a
- *   replica reports a full disk, or if an existing replica can't be opened for lack of space.
- * - The disk recovers when none of these reasons has held for `RECOVERY_TICKS`. While the disk is
- *   full, `#spareBytes` has a higher threshold: `ROOM_BYTES.recovered`, or `#settledBytes` plus
- *   `GAINED_BYTES` if that sum is lower.
- *
- * Each commit is a job of the scheduler. The commits of shards with equal load are all due at once.
- * Run in a row, they would block the node for so long that its groups would elect other leaders.
+ * journal, and noticing when the disk becomes full or has space again. `../disk/room.ts` defines
+ * the levels of the disk's room. Each commit is a job of the scheduler. The commits of shards with
+ * equal load are all due at once. Run in a row, they would block the node for so long that its
+ * groups would elect other leaders.
  *
  * @module
  */
@@ -197,7 +179,18 @@ export class DiskMaintenance {
       .some(({ disk }) => disk.full || (disk.dirty && !isAmple));
   }
 
-  /** Call on every tick. */
+  /**
+   * Call on every tick.
+   *
+   * It does this in order:
+   *
+   * 1. It measures the free space: every `SPACE_RETRY_TICKS`, and on each tick while `mayFill`.
+   * 2. Now and then, it asks the groups with old records in the journal to give those records up.
+   * 3. If the replicas together have too many uncommitted changes, it makes their larger commits
+   *    due.
+   * 4. It schedules the commits that are due. On a full disk, it regularly schedules all commits.
+   * 5. Unless the disk is full, it lets `FileShrinker` return free pages to the file system.
+   */
   tick(): void {
     const all = this.#options.replicas();
     this.#ticks++;
@@ -324,6 +317,15 @@ export class DiskMaintenance {
     return this.#pendingBytes - allLogsBytes + Math.max(0, ...logsBytes);
   }
 
+  /**
+   * Measures the free space, and decides whether the disk is full:
+   *
+   * - The disk becomes full at once if `#spareBytes` is below `ROOM_BYTES.full`, if the storage of
+   *   a replica reports a full disk, or if an existing replica can't be opened for lack of space.
+   * - The disk recovers when none of these reasons has held for `RECOVERY_TICKS`. While the disk is
+   *   full, `#spareBytes` has a higher threshold: `ROOM_BYTES.recovered`, or `#settledBytes` plus
+   *   `GAINED_BYTES` if that sum is lower.
+   */
   #checkSpace(all: readonly ReplicaWithFile[]): void {
     const { files, isReplicaOpening, isReplicaWaiting, logger } = this.#options;
     // The file of an opening replica isn't counted yet, but its space must stay reserved.

@@ -7,19 +7,12 @@
  *         marker    1    the position of a version              the id of a renewal
  * ```
  *
- * A `lease` that may be a deadline has the type {@linkcode LeaseOrDeadline}. Ask
- * {@linkcode isLease} or {@linkcode isDeadline} before you use it as either.
- *
  * A renewed deadline is stored apart from its key, under the id of a renewal
  * (`store/deadlines/renewals.ts`).
  *
  * With this encoding, rows, snapshots, backups and etcd's API carry deadlines without a field of
  * their own, and a write that keeps the lease of a key also keeps its TTL. No lease can be granted
  * with such an id. These ids are negative, and etcd and dkv choose only positive ids.
- *
- * These ids are too large for JavaScript's numbers, so some generated clients would throw on them.
- * The messages of dkv's own API therefore have a field `expires_at_ms` next to `lease`, and their
- * codecs convert between the two fields and the one id.
  *
  * @see docs/decisions.md#keys-expire-by-the-clocks-of-a-majority
  * @module
@@ -29,7 +22,7 @@ import { DkvError } from "../../base/errors.ts";
 
 /**
  * How a key ends: 0n if it doesn't expire, the id of its lease, or a negative number that encodes
- * when its TTL ends.
+ * when its TTL ends. Ask {@linkcode isLease} or {@linkcode isDeadline} before you use it as either.
  */
 export type LeaseOrDeadline = bigint;
 
@@ -50,6 +43,10 @@ export function leaseOfDeadline(deadlineMs: number): LeaseOrDeadline {
 /**
  * Joins the fields `lease` and `expires_at_ms` of a message into one id. The result is undefined
  * only if both fields are absent.
+ *
+ * The ids of deadlines are too large for JavaScript's numbers, so some generated clients would
+ * throw on them. The messages of dkv's own API therefore have a field `expires_at_ms` next to
+ * `lease`, and their codecs convert between the two fields and the one id.
  *
  * @throws {DkvError} LEASE_INVALID if the time is out of range, or comes with a lease
  */

@@ -3,10 +3,9 @@
  * its first `/`, so all its state is in one shard (`shard_key.ts`).
  *
  * A "declaration" is the prefix of an index, or the path of a queue, with the placeholder instead
- * of a tenant. It belongs to every shard. All keys and paths here are latin1.
+ * of a tenant. It belongs to every shard. The functions take keys and paths in latin1.
  *
- * A declaration stays when the program that made it ends. Below is what happens to declarations in
- * other events. An _erase_ deletes all that a tenant has, in several steps.
+ * A declaration stays when the program that made it ends. In other events:
  *
  * - After a split, both successors keep the declarations, their listeners and leases. Each shard
  *   hands out only its own tenants' messages, and trims the other tenants. Running handlers go on,
@@ -19,7 +18,7 @@
  *   a delete.
  * - A listener whose user loses the permission for any key reports PERMISSION_DENIED and tries
  *   again. Its messages return when its lease ends, and a failure that the listener isn't permitted
- *   to report uses none of the message's retries. An erase stops at its next step.
+ *   to report uses none of the message's retries. An erase stops at its next batch.
  *
  * @see docs/decisions.md#one-declaration-covers-every-tenant
  * @module

@@ -1,7 +1,7 @@
 /**
  * Serves `snapshot_read` (`kv_connect.ts`): reads ranges for clients of Deno KV, all at one
- * revision. It has nothing to do with Raft's snapshots. The protocol puts all entries into one
- * response, which may be large, so the node reads them in steps.
+ * revision. The protocol puts all entries into one response, which may be large, so the node reads
+ * them in steps.
  *
  * In protobuf, the size of a range precedes its entries, and that size depends on how each value is
  * encoded. So the entries of a large response are read twice: to measure them, and to send them.

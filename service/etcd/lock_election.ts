@@ -2,8 +2,8 @@
  * etcd's `Lock` and `Election` services.
  *
  * Each lock or election is a queue (`service/locks.ts`) of the keys `NAME/LEASE`, as in etcd. The
- * oldest key holds the lock, or is the election's `leader`, which has nothing to do with Raft.
- * `Lock` and `Campaign` both wait in `acquire`, and `Unlock` and `Resign` delete the key.
+ * oldest key holds the lock, or is the election's `leader`. `Lock` and `Campaign` both wait in
+ * `acquire`, and `Unlock` and `Resign` delete the key.
  *
  * A call keeps waiting through changes of the Raft leader and through compactions. If its database
  * moves to other nodes, the call is passed on to one of them. If it ends without the lock, it

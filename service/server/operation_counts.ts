@@ -1,6 +1,6 @@
 /**
  * Counts the operations of all APIs by database and error code, for the metric
- * `dkv_operations_total`. An operation here is a call, a request of Deno KV, or a request within a
+ * `dkv_operations_total`. It counts each call, each request of Deno KV, and each request within a
  * stream that gets a result of its own.
  *
  * Clients choose the names in their requests, so only the databases of the catalogue get counters.

@@ -5,26 +5,15 @@
  *
  * With HTTP/2, each stream begins _paused_: the client can fill the stream's first window, which is
  * small, but the window isn't renewed until the gate _resumes_ the stream. With HTTP/1.1, which has
- * no flow control, the gate pauses the whole socket. A large request goes through these stages:
- *
- * 1. The connection (`server_connection.ts`) _admits_ the request, which lets the gate decide:
- *
- *    ```text
- *      admitBody      after the headers   a plain HTTP request, or a call with JSON
- *      admitStream    after the headers   a gRPC call with a stream of requests
- *      admitMessage   at the first data   any other gRPC call
- *    ```
- *
- * 2. The request waits until `uploads` has reserved memory for its whole size.
- * 3. The gate resumes the stream or the socket, and the client sends the rest.
- * 4. When the call is over, the connection calls `remove`.
+ * no flow control, the gate pauses the whole socket. Once the gate has _admitted_ a large request,
+ * the request waits until `uploads` has reserved memory for its whole size.
  *
  * A stream of requests is resumed at once. Each of its large messages then waits separately
  * (`stream_uploads.ts`).
  *
  * Waiting for a window costs a round trip. So after a large request, a connection may become
- * _wide_: its next streams begin with a large window. A _proxied_ request is a request that the
- * node passes on to another node. Such requests reserve their memory in a budget of their own.
+ * _wide_: its next streams begin with a large window. Requests that the node passes on to another
+ * node reserve their memory in a budget of their own.
  *
  * @module
  */
@@ -100,9 +89,10 @@ export class UploadGate {
   }
 
   /**
-   * Admits a stream of gRPC messages, and returns the object that makes its large messages wait.
-   * Returns null for Raft's messages, which must never wait: the writes that hold the memory need
-   * these messages to commit. Also null for an unauthenticated client, which may reserve nothing.
+   * Admits a stream of gRPC messages after its headers, and returns the object that makes its large
+   * messages wait. Returns null for Raft's messages, which must never wait: the writes that hold
+   * the memory need these messages to commit. Also null for an unauthenticated client, which may
+   * reserve nothing.
    */
   admitStream(stream: CallStream): StreamUploads | null {
     const { isPeer, isUnauthenticated } = this.#options.client;
@@ -132,12 +122,18 @@ export class UploadGate {
     }
   }
 
-  /** Admits a single gRPC message. `data` is its beginning, whose prefix has the size. */
+  /**
+   * Admits a single gRPC message, at its first data. `data` is its beginning, whose prefix has the
+   * size.
+   */
   admitMessage(stream: CallStream, data: Uint8Array): void {
     this.#admit(stream, data.length < PREFIX_BYTES ? null : uint32(data, 1));
   }
 
-  /** Admits the body of a plain HTTP request, by its header `content-length`. */
+  /**
+   * Admits the body of a plain HTTP request or of a call with JSON, after the headers, by its
+   * header `content-length`.
+   */
   admitBody(stream: CallStream): void {
     const { expectedBytes, receiveWindow } = stream;
     if (expectedBytes < 0) return this.#admit(stream, null);
