@@ -149,8 +149,8 @@ export class Balancing {
   /**
    * Call on every tick.
    *
-   * The leader of `default` runs `split/split_coordinator.ts` on every tick, and does the following
-   * every `DECIDE_TICKS`:
+   * The leader of `default` then runs `split/split_coordinator.ts`. It does the following every
+   * `DECIDE_TICKS`:
    *
    * 1. `#isDecisionDue` skips items 2 to 4 while nothing changes, but for at most `unevenMs`.
    * 2. `state` joins the members, the catalogue and the last report about each group.

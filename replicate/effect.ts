@@ -1,7 +1,7 @@
 /**
- * The inputs and effects of the Raft core (`replicate.ts`), which does no I/O itself. The class
- * `Group` (`cluster/group/group.ts`), called "the group" here, passes each input to `Replica.step`,
- * and performs the returned effects strictly in order. One Ready cycle of the group:
+ * The inputs and effects of the Raft core (`replicate.ts`), which does no I/O itself. Its group
+ * (`cluster/group/group.ts`) passes each input to `Replica.step`, and performs the returned effects
+ * strictly in order. One Ready cycle of the group:
  *
  * ```text
  *   step(input) … step(input) step(flush)   persist: write to the journal; send: send right away

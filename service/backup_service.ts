@@ -135,13 +135,14 @@ export class BackupService {
   /**
    * The bytes of a backup; with `request.group`, the frames of that group's section.
    *
-   * A _cursor_ says where a group's last section has ended.
+   * It serves three kinds of request. A _cursor_ says where a group's last section has ended.
    *
-   * | Request           | Sender                | Response                                         |
-   * | ----------------- | --------------------- | ------------------------------------------------ |
-   * | without cursors   | any client            | a _full_ backup                                  |
-   * | with cursors      | `dkv backup --follow` | an _incremental_ backup                          |
-   * | with a `group`    | another node          | only that group's section, from the replica here |
+   * ```text
+   *   request           sender                  response
+   *   without cursors   any client              a full backup
+   *   with cursors      `dkv backup --follow`   an incremental backup
+   *   with a `group`    another node            only that group's section, from the replica here
+   * ```
    *
    * @throws {DkvError} PERMISSION_DENIED; BACKUP_INCOMPLETE, naming the group;
    *   NO_LEADER; for an incremental backup also IDENTITY_MISMATCH
@@ -184,7 +185,8 @@ export class BackupService {
   }
 
   /**
-   * 1. The node catches up with `default`, checks the cluster's id, and sends the header.
+   * 1. The node catches up with `default`, checks the cluster's id, and
+   * sends the header.
    * 2. It sends the section of `default`. The catalogue in that section names the other groups.
    * 3. It sends the section of each of these groups, after a linearizable read. The section comes
    *    from this node's replica (`replica_reader.ts`), or is _relayed_ from another node
@@ -192,11 +194,12 @@ export class BackupService {
    *
    * The two kinds of backup differ as follows. Only the first row also applies to `default`:
    *
-   * |                      | Full                       | Incremental                              |
-   * | -------------------- | -------------------------- | ---------------------------------------- |
-   * | a section has        | the group's whole state    | the changes, if the replica has them all |
-   * | no replica delivers  | tries again, and fails     | marks the group as missing, and goes on  |
-   * | a shard has split    | adds the child's section   | the child may inherit the cursor         |
+   * ```text
+   *                         full                       incremental
+   *   a section has         the group's whole state    the changes, if the replica has them all
+   *   no replica delivers   tries again, and fails     marks the group as missing, and goes on
+   *   a shard has split     adds the child's section   the child may inherit the cursor
+   * ```
    */
   async *#wholeBackup(job: Job): AsyncGenerator<Uint8Array> {
     const wallTimeMs = this.#cluster.wallMs();

@@ -14,9 +14,9 @@ import {
 import { type Key, keyAfter } from "./range.ts";
 
 /**
- * Here, a "gap" is the keys between one tenant's covered records and the next tenant's. For a key
- * in a gap, returns where the walk looks next. Returns null if the declaration `prefix` covers
- * `key`, or if `prefix` isn't a declaration.
+ * For a key between one tenant's covered records and the next tenant's, returns where the walk
+ * looks next. Returns null if the declaration `prefix` covers `key`, or if `prefix` isn't a
+ * declaration.
  */
 export function endOfGap(prefix: Key, key: Key): Key | null {
   if (!isDeclaration(prefix)) return null;

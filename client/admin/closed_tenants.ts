@@ -23,19 +23,19 @@ import { toRange } from "../calls/keys.ts";
 import { type KeyReader, requestsOf } from "../key_reader.ts";
 import type { GetOptions } from "../operations/options.ts";
 
-const MARKS = fromLatin1(bookkeepingKey("closedTenant", ""));
+const SEALS = fromLatin1(bookkeepingKey("closedTenant", ""));
 
 /** Yields the closed tenants whose prefixes are in a range of keys. @internal */
 export async function* closedTenants(
   client: KeyReader,
   { range, ...read }: GetOptions & { range: Range },
 ): AsyncGenerator<Uint8Array> {
-  const start = joinBytes([MARKS, range.start]);
+  const start = joinBytes([SEALS, range.start]);
   const end = range.end.length > 0
-    ? joinBytes([MARKS, range.end])
-    : toRange({ prefix: MARKS }).end;
-  for await (const mark of client.list({ range: { start, end }, ...read })) {
-    yield pathOfBytes(mark.keyBytes);
+    ? joinBytes([SEALS, range.end])
+    : toRange({ prefix: SEALS }).end;
+  for await (const seal of client.list({ range: { start, end }, ...read })) {
+    yield pathOfBytes(seal.keyBytes);
   }
 }
 
@@ -47,7 +47,7 @@ export async function isInUse(
   const keys = await client.list({ prefix, limit: 1, keysOnly: true })
     .toArray();
   return keys.length > 0 &&
-    await client.get(joinBytes([MARKS, prefix])) === null;
+    await client.get(joinBytes([SEALS, prefix])) === null;
 }
 
 /** Closes a tenant's name, and deletes nothing. @internal */

@@ -117,8 +117,8 @@ export async function openDenoKvFile(
   try {
     using db = new DatabaseSync(copy);
     checkSqliteFile(db, { path: copy, checksLog: !isUnverified });
-    // Here, a replica is the local copy that the program denokv keeps of a database of Deno Deploy.
-    // It has other tables.
+    // The program denokv can keep a local copy of a database of Deno Deploy, which it calls a
+    // replica. That file has other tables.
     if (isReplica(db)) {
       warnings.push(...convertReplica(db, path));
       db.exec(ADD_QUEUE);

@@ -1,7 +1,7 @@
 /**
- * Compares the entries of a stopped replica's secondary indexes with its records. An _entry_ here
- * is a key by which an index finds a record. No backup has entries. But a backup of stopped nodes
- * replays the replica's log (`stopped_node.ts`), and a unique index refuses writes by its entries.
+ * Compares the entries of a stopped replica's secondary indexes with its records. No backup has
+ * entries. But a backup of stopped nodes replays the replica's log (`stopped_node.ts`), and a
+ * unique index refuses writes by its entries.
  *
  * If an entry is wrong, the log doesn't tell whether a client got its result from this replica or
  * from a replica with the right entries. So a replay accepts each write that either replica would

@@ -1,7 +1,7 @@
 /**
  * Runs the checks of a node's key indexes (`store/key_index/key_sum.ts`), and finds out whether a
  * replica that has failed its check could be copied from a good replica. A check reads all keys
- * from the tree, and compares the sum of their hashes with the sum that the writes have kept.
+ * from the key index, and compares the sum of their hashes with the sum that the writes have kept.
  *
  * Failures and answers travel in the regular reports of the nodes (`cluster/load_reports.ts`):
  *

@@ -1,8 +1,7 @@
 /**
  * The _totals_ of a scan are the counts and sums of its matching records. The request names the
  * paths to add up (`of`), the paths to group by (`groupBy`), and perhaps an array whose elements
- * count one by one (`each`). The _plan_ has these paths, compiled. A _group_, here, is the records
- * with the same values for `groupBy`, as in SQL.
+ * count one by one (`each`). The _plan_ has these paths, compiled.
  *
  * The store and the client each have a plan, and `group_totals.ts` uses it for one matching record
  * at a time:

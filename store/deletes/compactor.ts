@@ -48,9 +48,9 @@ export interface CompactorNeeds {
 /**
  * A removal goes through these phases:
  *
- * 1. It sets `physicalRevision` to the compact revision, or to an older pinned revision, and the
- *    key index forgets the versions that were replaced by then. A later compaction doesn't change
- *    that goal, but waits for the next removal.
+ * 1. It sets `physicalRevision` to the compact revision, or to an older pinned revision, and
+ *    `physicalPosition` to 1. The key index forgets the versions that were replaced by that
+ *    revision. A later compaction doesn't change that goal, but waits for the next removal.
  * 2. The key index lists the positions of the obsolete rows (`obsoleteRows`). Each call takes some
  *    of these positions, and removes their rows. While the key index is behind with its merges, a
  *    call works on a merge instead.

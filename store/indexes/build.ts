@@ -1,5 +1,5 @@
 /**
- * One step of the build of a secondary index: adds the entries of the next few records that are
+ * One step of the _build_ of a secondary index: adds the entries of the next few records that are
  * older than the index. Newer records get their entries when they are written (`upkeep.ts`).
  *
  * The size of a step depends only on the state, so all replicas end it at the same record.

@@ -7,17 +7,9 @@
  * would refuse ordinary writes long before the quota is reached. So this module computes the
  * entries as the write will. For a key that no index covers, it reads and parses nothing.
  *
- * An _access_ is one item of a footprint, such as the write of one key. An index has three sorts of
- * keys that count here:
- *
- * - Its _definition_, which is written again when a record first has an array in a field
- *   (`#bytesToMark`).
- * - Its _entries_, one for each tuple of a record.
- * - A _doubt_ for each record that a read may index differently (`doubts.ts`). The doubt's key has
- *   the record's _kind_: a text with the record's `$v` and its missing fields.
- *
- * A _build_ adds the entries of a new index's existing records, in steps. The command that creates
- * the index makes the first step itself, so the prediction counts that step.
+ * Three sorts of keys count (`layout.ts`): entries, doubts, and the definition, which is written
+ * again when a record first has an array in a field (`#bytesToMark`). The command that creates an
+ * index makes the first step of its build itself, so the prediction counts that step.
  *
  * @module
  */

@@ -2,9 +2,6 @@
  * Finds the definitions of secondary indexes as they were at a revision. Definitions are keys with
  * a history (`layout.ts`), so a read of a past revision sees the indexes of that time.
  *
- * A tenant _inherits_ an index from each declaration (`inheritance.ts`). A _flaw_ marks old records
- * that the declaration would have refused, such as duplicates in a unique index (`flaws.ts`).
- *
  * @module
  */
 

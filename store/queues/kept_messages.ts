@@ -89,10 +89,10 @@ export class KeptMessages {
   /**
    * Keeps a running message as completed, keeps only its result or its id, or removes it.
    *
-   * A message skips the first stage if it has no result and its queue has no `keep`. It skips the
-   * second stage if the store has chosen its id, or if its `keepIdMs` has passed. With `keep`,
-   * there is a second stage only if somebody has chosen a `keepIdMs`. So most messages are removed
-   * at once.
+   * A message skips the first stage of the opening comment if it has no result and its queue has no
+   * `keep`. It skips the second stage if the store has chosen its id, or if its `keepIdMs` has
+   * passed. With `keep`, there is a second stage only if somebody has chosen a `keepIdMs`. So most
+   * messages are removed at once.
    */
   complete(
     queue: QueueIndex,

@@ -1,6 +1,6 @@
 /**
  * Lists the secondary indexes that a user may read, in pages. A list within one tenant also has the
- * indexes that the tenant _inherits_: the declarations, with the tenant instead of the placeholder.
+ * indexes that the tenant inherits (`store/indexes/inheritance.ts`).
  *
  * @module
  */

@@ -109,8 +109,9 @@ export class SessionCache {
   }
 
   /**
-   * Finds a session. {@linkcode touch} it before changing it. @throws {DkvError} DATA_CORRUPT It
-   * doesn't cache the session.
+   * Finds a session, and doesn't cache it. {@linkcode touch} it before changing it.
+   *
+   * @throws {DkvError} DATA_CORRUPT
    */
   find(client: string): Session | undefined {
     return this.#cached.peek(client) ??
