@@ -185,8 +185,7 @@ export class BackupService {
   }
 
   /**
-   * 1. The node catches up with `default`, checks the cluster's id, and
-   * sends the header.
+   * 1. The node catches up with `default`, checks the cluster's id, and sends the header.
    * 2. It sends the section of `default`. The catalogue in that section names the other groups.
    * 3. It sends the section of each of these groups, after a linearizable read. The section comes
    *    from this node's replica (`replica_reader.ts`), or is _relayed_ from another node
