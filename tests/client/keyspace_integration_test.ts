@@ -224,7 +224,12 @@ clientSteps("keyspace", {
     assertEquals(status.revision, revision + 1);
     assertEquals(status.members.map(({ nodeId }) => nodeId), ["node1"]);
     const named = await kv.status(cluster.address("node1"));
-    const changing = { uptimeMs: 0, timeMs: 0, availableBytes: 0 };
+    const changing = {
+      uptimeMs: 0,
+      timeMs: 0,
+      availableBytes: 0,
+      dataBytes: 0,
+    };
     assertEquals({ ...named, ...changing }, { ...status, ...changing });
     await rejectsWith("UNREACHABLE", kv.status("127.0.0.1:1"));
   },

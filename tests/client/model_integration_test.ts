@@ -413,8 +413,8 @@ clientSteps("model", {
     /** The first attempt has a conflict, because it writes the key itself. */
     const afterConflict = (next: () => Promise<string>) => {
       let attempts = 0;
-      return async () =>
-        attempts++ > 0 ? await next() : (await kv.put("k", ""), "");
+      const conflict = () => kv.outsideTransaction(() => kv.put("k", ""));
+      return async () => attempts++ > 0 ? await next() : (await conflict(), "");
     };
     const hanging = outcomeOf(kv.update(
       "k",

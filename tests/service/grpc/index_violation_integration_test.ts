@@ -80,12 +80,12 @@ kindsTest(
     // A delete by a query reads and writes the whole prefix.
     const deleteSecret = () =>
       new LowLevel(kv).indexes.delete(index, { equals: [1] });
-    const whole = { prefix: index.prefix };
+    const whole = { prefix: "u/" }, options = { database: name, replace: true };
     for (const access of ["read", "write"] as const) {
-      await users.grantPermission(name, access, whole, { database: name });
+      await users.grantPermission(name, access, whole, options);
       await rejectsWith("PERMISSION_DENIED", deleteSecret());
     }
-    await users.grantPermission(name, "readWrite", whole, { database: name });
+    await users.grantPermission(name, "readWrite", whole, options);
     assertEquals(await deleteSecret(), { deleted: 1 });
 
     if (database.parts.length === 1) return;
