@@ -58,14 +58,14 @@ export type {
   WithTemporal,
   WithWords,
 } from "../client/collections/index_types.ts";
+export type { CollectionReader } from "../client/collections/collection_reader.ts";
 export type {
-  CollectionReader,
   IndexCountOptions,
   IndexNamed,
   NoReadOptions,
-} from "../client/collections/records.ts";
+} from "../client/collections/read_types.ts";
 export type { ReadRecord } from "../client/collections/results.ts";
-export type { SchemaResult } from "../client/collections/schema.ts";
+export type { SchemaResult } from "../client/collections/standard_schema.ts";
 export type { QueryDeleteProgress } from "../client/indexes/query_delete.ts";
 export type {
   ExtremeOf,

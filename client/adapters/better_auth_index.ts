@@ -15,7 +15,7 @@ import {
   declareIndexes,
 } from "../collections/declared_indexes.ts";
 import { ClientIndexSource, queryOf } from "../collections/query.ts";
-import { parseJson } from "../collections/schema.ts";
+import { parseJson } from "../collections/schema_reads.ts";
 import { requestsOf } from "../key_reader.ts";
 import type { QueryReadOptions } from "../operations/operation.ts";
 import type { Row } from "./better_auth_filter.ts";

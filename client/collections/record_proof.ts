@@ -15,13 +15,8 @@ import { toBytes } from "../calls/keys.ts";
 import { isEqual } from "./difference.ts";
 import { hasSameEntries, parseKind, readWhole } from "./entry_comparison.ts";
 import { InvalidValueError } from "./invalid_value.ts";
-import {
-  decodeCurrent,
-  encode,
-  type StoredJson,
-  textOf,
-  type ValueFormat,
-} from "./schema.ts";
+import { decodeCurrent, encode, textOf } from "./encoding.ts";
+import type { StoredJson, ValueFormat } from "./schema.ts";
 import { describePath } from "./schema_description.ts";
 
 /** Not `"null"`, because an index counts a gap as null anyway. */

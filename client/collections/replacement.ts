@@ -16,12 +16,9 @@ import type { PutOptions } from "../operations/options.ts";
 import type { Content } from "../transactions/shown_entries.ts";
 import { InvalidValueError } from "./invalid_value.ts";
 import type { RewriteOptions } from "./rewrite.ts";
-import {
-  andThen,
-  parseJson,
-  type StoredJson,
-  type ValueFormat,
-} from "./schema.ts";
+import type { StoredJson, ValueFormat } from "./schema.ts";
+import { parseJson } from "./schema_reads.ts";
+import { andThen } from "./standard_schema.ts";
 import { removedFields } from "./unknown_fields.ts";
 
 /** A put, without its value. @internal */

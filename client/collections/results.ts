@@ -7,7 +7,8 @@
 
 import { isError, isPromise } from "../../base/realms.ts";
 import type { Change } from "../calls/result.ts";
-import { parseJson, type StoredJson, type ValueFormat } from "./schema.ts";
+import type { StoredJson, ValueFormat } from "./schema.ts";
+import { parseJson } from "./schema_reads.ts";
 
 /** A key of a collection, and its value. */
 export interface CollectionRecord<Value> {

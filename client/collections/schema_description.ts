@@ -7,7 +7,8 @@
  * @module
  */
 
-import { type StandardSchema, unchecked } from "./schema.ts";
+import { unchecked } from "./schema.ts";
+import type { StandardSchema } from "./standard_schema.ts";
 import { type LibraryPart, type Part, partOf, rootOf } from "./schema_parts.ts";
 
 /** What a schema does at one path. Each value is also the reason for the slow way. @internal */
@@ -103,7 +104,7 @@ function factsOf(
   }
   facts.push(...factsOfField(part, { name, below }));
   // If a refinement deletes a field with a type, a read refuses the record. But an open field then
-  // looks like an unknown field, which a read hides (`findDropped` in `schema.ts`).
+  // looks like an unknown field, which a read hides (`findDropped` in `schema_reads.ts`).
   const mayHide = facts.includes("open") && (part.effect ||
     part.inner?.some((inner) => partOf(inner).effect));
   return mayHide ? facts.concat("converted") : facts;

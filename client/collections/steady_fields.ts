@@ -1,6 +1,6 @@
 /**
  * Remembers which fields of a schema are _steady_: they don't depend on the clock or on chance.
- * `schema.ts` refuses a value that would differ in each read.
+ * Reads and writes refuse a value that would differ in each read.
  *
  * Only a second run of a schema reveals a field that depends on the clock, and only if the clock
  * has moved since the first run. Two runs usually fall into one millisecond, so the first check of

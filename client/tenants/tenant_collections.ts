@@ -32,7 +32,7 @@ import type {
   IndexValues,
   SearchOption,
 } from "../collections/index_types.ts";
-import type { CollectionTx } from "../collections/records.ts";
+import type { CollectionTx } from "../collections/collection_tx.ts";
 import type { ListOptions } from "../keys/list.ts";
 import type { Requests } from "../keys/requests.ts";
 import type { Tx } from "../transactions/transaction.ts";

@@ -11,10 +11,8 @@ import {
   isPromise,
 } from "../../base/realms.ts";
 import { InvalidValueError } from "../../client/collections/invalid_value.ts";
-import {
-  parseJson,
-  type StandardSchema,
-} from "../../client/collections/schema.ts";
+import { parseJson } from "../../client/collections/schema_reads.ts";
+import type { StandardSchema } from "../../client/collections/standard_schema.ts";
 import { toBytes } from "../../client/calls/keys.ts";
 import { encodeExtendedJson } from "../../proto/formats/extended_json.ts";
 

@@ -3,7 +3,7 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
 import { connect } from "../../../client/client.ts";
-import type { StandardSchema } from "../../../client/collections/schema.ts";
+import type { StandardSchema } from "../../../client/collections/standard_schema.ts";
 import { clusterTest, ONE_NODE } from "../../harness/cluster.ts";
 import { rejectsWith } from "../helpers.ts";
 

@@ -3,7 +3,7 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { z } from "zod";
 import { type Client, connect } from "../../../client/client.ts";
-import type { StandardSchema } from "../../../client/collections/schema.ts";
+import type { StandardSchema } from "../../../client/collections/standard_schema.ts";
 import { CommandLine } from "../../cli/command_line.ts";
 import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
 import { rejectsWith, untilNow } from "../helpers.ts";

@@ -12,11 +12,9 @@ import {
   isEqual,
 } from "../../../client/collections/difference.ts";
 import { InvalidValueError } from "../../../client/collections/invalid_value.ts";
-import {
-  parseJson,
-  type ReadValue,
-  toStored,
-} from "../../../client/collections/schema.ts";
+import type { ReadValue } from "../../../client/collections/schema.ts";
+import { parseJson } from "../../../client/collections/schema_reads.ts";
+import { toStored } from "../../../client/collections/schema_writes.ts";
 import { toBytes } from "../../../client/calls/keys.ts";
 import {
   decodeExtendedJson,

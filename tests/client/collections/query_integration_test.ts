@@ -9,7 +9,7 @@ import {
   type Tx,
   unchecked,
 } from "../../../client/client.ts";
-import type { NoReadOptions } from "../../../client/collections/records.ts";
+import type { NoReadOptions } from "../../../client/collections/read_types.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { INDEXES_DELETE_MATCHES } from "../../../proto/generated/kvstore_client.ts";
 import { smallerLimits } from "../../harness/limits.ts";

@@ -1,9 +1,7 @@
 import { assertEquals } from "@std/assert";
 import { z } from "zod";
-import {
-  type StandardSchema,
-  unchecked,
-} from "../../../client/collections/schema.ts";
+import { unchecked } from "../../../client/collections/schema.ts";
+import type { StandardSchema } from "../../../client/collections/standard_schema.ts";
 import { describePath } from "../../../client/collections/schema_description.ts";
 
 const text = z.string(), place = z.object({ city: text.optional() });

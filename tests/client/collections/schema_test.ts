@@ -6,11 +6,9 @@ import { z } from "zod";
 import { toBytes } from "../../../client/calls/keys.ts";
 import { updated } from "../../../client/collections/rewrite.ts";
 import { InvalidValueError } from "../../../client/collections/invalid_value.ts";
-import {
-  parseJson,
-  type StandardSchema,
-  toStored,
-} from "../../../client/collections/schema.ts";
+import { parseJson } from "../../../client/collections/schema_reads.ts";
+import { toStored } from "../../../client/collections/schema_writes.ts";
+import type { StandardSchema } from "../../../client/collections/standard_schema.ts";
 import { RULES } from "./schema_rules.ts";
 import { asynchronous, late, schemasOf } from "./zod_schemas.ts";
 

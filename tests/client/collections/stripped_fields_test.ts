@@ -2,10 +2,8 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { z } from "zod";
-import {
-  type StandardSchema,
-  toStored,
-} from "../../../client/collections/schema.ts";
+import { toStored } from "../../../client/collections/schema_writes.ts";
+import type { StandardSchema } from "../../../client/collections/standard_schema.ts";
 import { isRefused } from "./schema_rules.ts";
 import { late } from "./zod_schemas.ts";
 

@@ -9,11 +9,9 @@ import {
   planFor,
 } from "../../../client/collections/migration_plan.ts";
 import { updated } from "../../../client/collections/rewrite.ts";
-import {
-  parseJson,
-  toStored,
-  type ValueFormat,
-} from "../../../client/collections/schema.ts";
+import type { ValueFormat } from "../../../client/collections/schema.ts";
+import { parseJson } from "../../../client/collections/schema_reads.ts";
+import { toStored } from "../../../client/collections/schema_writes.ts";
 import type { RecordUpgrade } from "../../../client/collections/upgrades.ts";
 import { toBytes } from "../../../client/calls/keys.ts";
 import { Entry } from "../../../client/calls/result.ts";

@@ -5,7 +5,7 @@
  */
 
 import { z } from "zod";
-import type { StandardSchema } from "../../../client/collections/schema.ts";
+import type { StandardSchema } from "../../../client/collections/standard_schema.ts";
 import type { Schemas } from "./schema_rules.ts";
 
 /** `object` either removes unknown fields, or lets them through. */

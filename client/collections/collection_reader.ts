@@ -1,30 +1,16 @@
 /**
- * The records of a collection: the reads, which are the same in a transaction and outside, and the
- * writes in a transaction. `CollectionReader` has the reads. Its subclasses are `Collection`
- * (`collection.ts`), which adds the writes outside a transaction, and `CollectionTx`. Each gives
- * the reader a `Source`, which fetches entries through the client or through the transaction.
+ * The reads of a collection, which are the same in a transaction and outside. Only the `Source`
+ * differs, which fetches entries through the client or through the transaction.
  *
  * A query such as `by(name).list()` has these stages; a read by keys has 2 and 3:
  *
  * 1. The options become a `Query`, to which `agreement.checksFor` adds the checks for the index.
  * 2. The source fetches the entries. With conditions in `where`, with `search`, and for totals, a
- *    `FilteredRead` (`filtered_reads.ts`) scans the records through the source instead.
- * 3. Each entry is parsed with the collection's _format_: its schema and its upgrades
- *    (`schema.ts`). A schema may be asynchronous, so the result can be a promise. `andThen` passes
- *    a result to a function, and waits only if the result is a promise.
+ *    `FilteredRead` scans the records through the source instead.
+ * 3. Each entry is parsed with the collection's format. A schema may be asynchronous, so the result
+ *    can be a promise.
  * 4. `agreement.checkMatch` checks each result. It must follow the parsing, because the parsing
  *    notes whether a default has changed an indexed field.
- *
- * A `put` in a transaction has these stages:
- *
- * 1. `#store` checks the arguments and starts the schema, during the call.
- * 2. `tx.inOrder` runs the rest at once, unless an earlier write of the key is still waiting, as
- *    for a read or its schema. The put then waits, so that it doesn't overtake that write.
- * 3. If the transaction has read the record, `replacement.ts` checks that the put loses no TTL,
- *    lease or unknown field by accident. `tx.put` adds the write to the transaction.
- *
- * Each write passes its promise to `tx.run.track`, so that the commit waits for the write even if
- * the program doesn't.
  *
  * @module
  */
@@ -40,7 +26,7 @@ import {
   type Kinds,
 } from "../calls/arguments.ts";
 import { cursorOf, type QueryDeleteResult } from "../operations/index_query.ts";
-import { checkKeys, checkKeyToDelete, KEYS, type Keys } from "../calls/keys.ts";
+import { checkKeys, KEYS } from "../calls/keys.ts";
 import {
   type ListOptions,
   type Page,
@@ -50,14 +36,11 @@ import {
 } from "../keys/list.ts";
 import {
   type Committed,
-  EXPIRY,
-  type Expiry,
   GET_OPTIONS,
   type GetOptions,
 } from "../operations/options.ts";
 import type { Requests } from "../keys/requests.ts";
 import type { Entry } from "../calls/result.ts";
-import type { Tx } from "../transactions/transaction.ts";
 import type { Deadline } from "../transport/deadline.ts";
 import type { Tracing } from "../transport/tracing.ts";
 import type { Totals } from "../indexes/totals_result.ts";
@@ -74,12 +57,6 @@ import {
   TOTALS,
   WHERE,
 } from "./filtered_reads.ts";
-import type {
-  IndexEquals,
-  IndexRange,
-  IndexValues,
-  SearchOption,
-} from "./index_types.ts";
 import {
   checkLookup,
   FILTER,
@@ -88,7 +65,6 @@ import {
   type QueriedIndexes,
   type Query,
   queryOf,
-  TxIndexSource,
   type UncheckedQuery,
 } from "./query.ts";
 import {
@@ -97,184 +73,11 @@ import {
   type RevisionOption,
   toRecord,
 } from "./results.ts";
-import {
-  checkReplacement,
-  isAlwaysAllowed,
-  type Replacement,
-} from "./replacement.ts";
-import { type Patch, patching } from "./patch.ts";
-import { REWRITE_OPTIONS, type RewriteOptions, updated } from "./rewrite.ts";
-import {
-  andThen,
-  parseJson,
-  type Stored,
-  toStored,
-  type ValueFormat,
-} from "./schema.ts";
 import { type ListIterator, listIterator } from "../calls/list_iterator.ts";
-
-/**
- * Reads in a transaction take no options, because the transaction sets their revision and timeout.
- */
-export type NoReadOptions = { readonly [Name in keyof GetOptions]?: never };
-
-/**
- * A record of a page. Its type can't follow the option `returnRevision`: if the result depended on
- * the options, TypeScript couldn't infer it in a loop that passes each page's cursor to the next.
- */
-export interface PageRecord<Value> extends CollectionRecord<Value> {
-  /** With `returnRevision`: the revision of the record's last change. */
-  readonly revision?: number;
-}
-
-/** Options of {@linkcode CollectionIndex.list}. */
-export type IndexListOptions<
-  Values extends readonly unknown[],
-  Read = GetOptions,
-> =
-  & IndexRange<Values>
-  & Pick<ListOptions, "limit" | "reverse">
-  & {
-    /**
-     * Skip this many records first, for a numbered page: a whole number from 0 on. Together with a
-     * `cursor`, an offset above 0 throws a TypeError. Default: 0.
-     */
-    readonly offset?: number | undefined;
-  }
-  & Read;
-
-/** Options of {@linkcode CollectionIndex.page}. */
-export type IndexPageOptions<
-  Values extends readonly unknown[],
-  Read = GetOptions,
-> = IndexListOptions<Values, Read> & Pick<PageOptions, "cursor">;
-
-/** Options of {@linkcode CollectionIndex.count}. */
-export type IndexCountOptions<
-  Values extends readonly unknown[],
-  Read = GetOptions,
-> = IndexRange<Values> & Read;
-
-/**
- * The records in the order of an index's fields, whose types are `Values`, and then of their keys.
- * `equals` and `anyOf` only select, so the order begins with the following field: `anyOf` on
- * `[author, createdAt]` gives the records of all these authors by time. A record comes once, at the
- * first matching element of an array. Each call reads one revision.
- *
- * While the index is being built, the calls wait, and throw INDEX_NOT_READY once their time is up.
- * If the build has failed, they throw its error. More than 1,000 values in `anyOf` throw
- * REQUEST_TOO_LARGE. While a default or an upgrade gives a stored record other values than the
- * index has, the calls throw INDEX_STALE with that record's `key`: call `migrate()`. In a
- * collection for all tenants, only that record's tenant is refused. To find such records, the
- * first query or write waits for a check, unless `ready()` has made it. The check reads each record
- * of an older version once for the whole cluster, and in each process, one record for each
- * combination of missing indexed fields.
- *
- * In a transaction, a query counts as one read, but the commit checks each entry that it has read,
- * also the entries that an `offset` skips, and the shard's other writes wait meanwhile. The last
- * page of a `range` over an array reads all remaining entries of the range. Checking a `count`
- * takes as long as the count, which also reads the records that the transaction has replaced or
- * deleted.
- */
-export interface CollectionIndex<
-  Output,
-  Values extends readonly unknown[],
-  Read = GetOptions,
-> {
-  /**
-   * Iterates over the records.
-   *
-   * The node usually jumps to an `offset`. With `anyOf`, in a range over arrays, at an earlier
-   * revision, or while expired records await their delete, it passes each skipped record. A
-   * transaction, and a read with `where`, also receive these records.
-   */
-  list<Flag extends boolean = false>(
-    options?:
-      & IndexListOptions<Values, Read>
-      & WhereOption<Output>
-      & RevisionOption<Flag>,
-  ): ListIterator<ReadRecord<Output, Flag>>;
-  /**
-   * Returns a page of records, like `Client.page`. The cursor of another query or filter throws
-   * MALFORMED. An `offset` costs as much as in `list`.
-   */
-  page(
-    options?:
-      & IndexPageOptions<Values, Read>
-      & WhereOption<Output>
-      & RevisionOption,
-  ): Promise<Page<PageRecord<Output>>>;
-  /**
-   * Counts the records that `list` would return.
-   *
-   * Unless the query has one value for each field with arrays, the cost grows with the matches,
-   * because the node must count each record only once.
-   *
-   * With an index on `tags` and `createdAt`, the count for one tag is quick, while the count for
-   * several tags visits every match. A field has arrays if any record has ever had one there; in an
-   * index for all tenants, any record of the shard.
-   */
-  count(
-    options?: IndexCountOptions<Values, Read> & WhereOption<Output>,
-  ): Promise<number>;
-  /**
-   * Like `Collection.totals`, for the records that `list` would return.
-   *
-   * The cost grows with the query, because the node passes each of its records.
-   */
-  totals<
-    const Of extends SumPaths<Output> = never,
-    const By extends GroupFields<Output> = never,
-  >(
-    options?: IndexCountOptions<Values, Read> & TotalsOptions<Output, Of, By>,
-  ): Promise<TotalsOf<Output, Of, By>>;
-  /**
-   * Deletes the records that `list` would return, in batches, like `IndexQueries.delete`. In a
-   * transaction, each record is one of its writes; await the call before you use these records. It
-   * reads each record first, and stops at a record of a newer release, with VALUE_INVALID.
-   */
-  delete(
-    options: IndexCountOptions<
-      Values,
-      Omit<Read, "revision" | "allowStale" | "search">
-    >,
-  ): Promise<QueryDeleteResult>;
-}
-
-/** An index in which a value belongs to one record at most, so that it can be looked up. */
-export interface UniqueIndex<
-  Output,
-  Values extends readonly unknown[],
-  Read = GetOptions,
-> extends CollectionIndex<Output, Values, Read> {
-  /**
-   * The record with this value, or with these values of all fields; null if none.
-   *
-   * @throws {TypeError} for `null` or `[null]`, which many records may have. To find those records,
-   *   call `list({ equals: null })`.
-   */
-  get<Flag extends boolean = false>(
-    value: IndexEquals<Values>,
-    options?: Read & RevisionOption<Flag>,
-  ): Promise<Committed<Output, Flag> | null>;
-  /** Like `get`, but returns the record with its key. */
-  getRecord<Flag extends boolean = false>(
-    value: IndexEquals<Values>,
-    options?: Read & RevisionOption<Flag>,
-  ): Promise<ReadRecord<Output, Flag> | null>;
-}
-
-/**
- * The type of the index `Name`. If `unique` is only known at run time, the index has `get`, too.
- */
-export type IndexNamed<Output, Declared, Name extends keyof Declared, Read> =
-  true extends Declared[Name]["unique" & keyof Declared[Name]]
-    ? UniqueIndex<Output, IndexValues<Output, Declared, Name>, Read>
-    : CollectionIndex<
-      Output,
-      IndexValues<Output, Declared, Name>,
-      "words" extends keyof Declared[Name] ? Read & SearchOption : Read
-    >;
+import { andThen } from "./standard_schema.ts";
+import type { IndexNamed, PageRecord } from "./read_types.ts";
+import { parseJson } from "./schema_reads.ts";
+import type { ValueFormat } from "./schema.ts";
 
 /** The key of a property that exists only as a type. */
 declare const DECLARED: unique symbol;
@@ -355,7 +158,6 @@ const TRACED_INDEX_METHODS = [
 const QUERY = { ...FILTER, search: "text" } as const;
 const OFFSET = { offset: "size" } as const;
 const INDEX_PAGE = { ...PAGE, ...OFFSET } as const;
-const PUT = { ...EXPIRY, ...REWRITE_OPTIONS, keepTtl: "boolean" } as const;
 
 /** The options of a collection's read that a list of keys accepts. */
 function listOptionsOf(
@@ -798,234 +600,5 @@ export class CollectionReader<
     const deadline = this.#source.deadline?.(limits ?? {});
     return deadline?.wait(result, "The schema did not check the value") ??
       result;
-  }
-}
-
-/**
- * A collection in a transaction; `Collection.in` returns it. `put` and `delete` take effect at
- * once, like the writes of `Tx`. Await the other writes before a read that must see them, and also
- * a `put` with `keepTtl` or an asynchronous schema. The writes throw like the writes of the
- * collection. An error that the function doesn't await fails the transaction. The commit waits for
- * the unique indexes.
- *
- * A record counts as read once any get, list, query or `update` of the transaction has returned it.
- * A transaction remembers 32 MiB of its reads. Beyond that, every record counts as read, and a
- * refused put fails the whole transaction.
- */
-export class CollectionTx<Input, Output = Input, Declared = unknown>
-  extends CollectionReader<Output, Declared, NoReadOptions> {
-  readonly #tx: Tx;
-  readonly #definition: Definition<Output>;
-
-  /** @internal */
-  constructor(tx: Tx, definition: Definition<Output>) {
-    const source: Source = {
-      get: (key) => tx.get(key),
-      getMany: (keys) => tx.getMany(keys),
-      list: (options) => tx.list(options),
-      listPage: (options) => tx.listPage(options),
-      count: (keys) => tx.count(keys),
-      indexes: new TxIndexSource(tx, definition),
-    };
-    const { schema } = definition.format;
-    const format: ValueFormat<Output> = {
-      ...definition.format,
-      noteRead(json, read) {
-        // The record has no unknown field, so a later put needn't look for any (`replacement.ts`).
-        if (read.output === read.whole) tx.noteFit(json.key, schema!);
-        definition.format.noteRead?.(json, read);
-      },
-    };
-    super(source, { ...definition, format }, { isInTransaction: true });
-    this.#tx = tx;
-    this.#definition = definition;
-  }
-
-  /**
-   * Stores the schema's output for a value, and returns it as `value`, like `Collection.put`. The
-   * revision isn't known before the commit. The options mean the same as in `Client.put`.
-   *
-   * @throws {DkvError} VALUE_INVALID if the transaction has read the record, and the put would
-   *   remove a TTL or a lease and has none of `ttlMs`, `lease` and `keepTtl`, or would remove a
-   *   stored field that the schema doesn't know and lacks `dropUnknownFields`.
-   */
-  put(
-    key: string,
-    value: Input,
-    options: Expiry & RewriteOptions & { readonly keepTtl?: boolean } = {},
-  ): Promise<{ readonly value: Output }> {
-    return this.#store(
-      { key, value, options, kinds: PUT },
-      (stored, options) => {
-        const { keepTtl = false, dropUnknownFields: _, ...expiry } = options;
-        const { format } = this.#definition;
-        const check = this.#checkReplacement({ key, format, options });
-        if (isPromise(stored) || keepTtl) {
-          const checked = andThen(check, () => stored);
-          return this.#putLater(key, checked, { ...expiry, keepTtl });
-        }
-        // Later reads must see this put at once, so a late refusal fails the whole transaction.
-        if (isPromise(check)) this.#tx.run.track(check);
-        this.#tx.put(key, stored.text, expiry);
-        return { value: stored.output };
-      },
-    );
-  }
-
-  /** Stores a value unless the key exists, and returns whether it has, like `Tx.putIfAbsent`. */
-  putIfAbsent(
-    key: string,
-    value: Input,
-    options: Expiry = {},
-  ): Promise<boolean> {
-    return this.#store(
-      { key, value, options, kinds: EXPIRY },
-      async (stored, options) => {
-        const { text } = await stored;
-        const entry = await this.#tx.get(key);
-        if (entry !== null) return false;
-        this.#tx.put(key, text, options);
-        return true;
-      },
-    );
-  }
-
-  /**
-   * Replaces a value by what `change` makes of it, and returns the new value. The key keeps its
-   * TTL, and the record keeps the fields that the schema doesn't know, as in `Collection.update`.
-   * Later writes of the key wait for the update, so `change` must not await such a write.
-   */
-  update(
-    key: string,
-    change: (current: Output | null) => Input | Promise<Input>,
-    options: RewriteOptions = {},
-  ): Promise<Output> {
-    const { dropUnknownFields = false } = options ?? {};
-    return this.#inOrder(key, async () => {
-      checkArgument("change", { kind: "callback", value: change });
-      checkOptions(options, REWRITE_OPTIONS);
-      const { format } = this.#definition;
-      const entry = await this.#tx.get(key);
-      const old = { key, value: entry?.value ?? null };
-      const { text, output } = await updated(old, {
-        dropUnknownFields,
-        format,
-        change,
-      });
-      await this.#write(key, text, { keepTtl: true });
-      return output;
-    });
-  }
-
-  /**
-   * Changes the named top-level fields, and returns the new value, like `Collection.patch`.
-   *
-   * @throws {DkvError} KEY_NOT_FOUND if the record doesn't exist.
-   */
-  patch(
-    key: string,
-    fields: Patch<Input>,
-    options: RewriteOptions = {},
-  ): Promise<Output> {
-    try {
-      const { prefix } = this.#definition.format;
-      return this.update(key, patching({ key, prefix }, fields), options);
-    } catch (error) {
-      return this.#tx.run.track(Promise.reject(error));
-    }
-  }
-
-  /** Deletes one record. */
-  delete(key: string): Promise<void> {
-    const deleteOne = async () => {
-      checkKeyToDelete(key, arguments[1]);
-      checkOneArgument("delete", arguments.length);
-      await this.#tx.inOrder(key, () => this.#tx.delete(key));
-    };
-    return this.#tx.run.track(deleteOne());
-  }
-
-  /** Deletes the records with these keys. */
-  deleteMany(keys: readonly string[]): Promise<void> {
-    const tx = this.#tx;
-    const deleteAll = async () => {
-      tx.checkUsable(keys);
-      checkOneArgument("deleteMany", arguments.length);
-      await Promise.all(
-        keys.map((key) => tx.inOrder(key, () => tx.delete(key))),
-      );
-    };
-    return tx.run.track(deleteAll());
-  }
-
-  /** Deletes all records in a `{ prefix }` or `{ range }`, like `Tx.deleteRange`. */
-  deleteRange(keys: Keys): Promise<void> {
-    const deleteAll = async () => {
-      checkOneArgument("deleteRange", arguments.length);
-      await this.#tx.clearInOrder(keys);
-    };
-    return this.#tx.run.track(deleteAll());
-  }
-
-  /**
-   * Like `#inOrder`, for a write of a value. It takes the value and the options at once, because
-   * the program may reuse both while the write waits for the earlier writes of its key.
-   */
-  #store<Options extends object, Result>(
-    { key, value, options, kinds }: {
-      key: string;
-      value: Input;
-      options: Options;
-      kinds: Kinds;
-    },
-    write: (
-      stored: Stored<Output> | Promise<Stored<Output>>,
-      options: Options,
-    ) => Result | Promise<Result>,
-  ): Promise<Result> {
-    try {
-      checkBytes("key", key);
-      checkOptions(options, kinds);
-      const stored = toStored({ key, value }, this.#definition.format);
-      if (isPromise(stored)) stored.catch(() => {}); // `write` throws the error.
-      const own = { ...options };
-      return this.#inOrder(key, () => write(stored, own));
-    } catch (error) {
-      return this.#tx.run.track(Promise.reject(error));
-    }
-  }
-
-  /** Runs a write after the earlier writes of its key, and makes the commit wait for it. */
-  #inOrder<Result>(
-    key: string,
-    write: () => Result | Promise<Result>,
-  ): Promise<Result> {
-    return this.#tx.run.track(this.#tx.inOrder(key, write));
-  }
-
-  #checkReplacement(put: Replacement): void | Promise<void> {
-    if (isAlwaysAllowed(put)) return;
-    const old = this.#tx.contentIfRead(put.key);
-    return andThen(old, (old) => checkReplacement(old, put));
-  }
-
-  /** Finishes a put that must wait for an asynchronous schema, or read the TTL that it keeps. */
-  async #putLater(
-    key: string,
-    stored: Stored<Output> | Promise<Stored<Output>>,
-    options: Expiry & { keepTtl?: boolean },
-  ): Promise<{ readonly value: Output }> {
-    const { text, output } = await stored;
-    await this.#write(key, text, options);
-    return { value: output };
-  }
-
-  async #write(
-    key: string,
-    text: string,
-    { keepTtl, ...expiry }: Expiry & { keepTtl?: boolean },
-  ): Promise<void> {
-    if (keepTtl) expiry = await this.#tx.expiryOf(key) ?? expiry;
-    this.#tx.put(key, text, expiry);
   }
 }
