@@ -3,8 +3,8 @@
  * move to the new database. If the name were open there, the former customer would share it with
  * the next one.
  *
- * Each closed name has a bookkeeping key, whose path is the tenant's prefix
- * (`store/deletes/closed_tenants.ts`). Here, a tenant is always that prefix, with its `/`.
+ * Each closed name has a bookkeeping key, whose path is the tenant's prefix, with its `/`
+ * (`store/deletes/closed_tenants.ts`).
  *
  * @module
  */
@@ -25,7 +25,7 @@ import type { GetOptions } from "../operations/options.ts";
 
 const SEALS = fromLatin1(bookkeepingKey("closedTenant", ""));
 
-/** Yields the closed tenants whose prefixes are in a range of keys. @internal */
+/** Yields the prefixes of the closed tenants in a range of keys, each with its `/`. @internal */
 export async function* closedTenants(
   client: KeyReader,
   { range, ...read }: GetOptions & { range: Range },
@@ -39,7 +39,7 @@ export async function* closedTenants(
   }
 }
 
-/** True if a tenant has keys, and isn't closed. @internal */
+/** True if the tenant with this prefix has keys, and isn't closed. @internal */
 export async function isInUse(
   client: KeyReader,
   prefix: Uint8Array,
@@ -50,7 +50,7 @@ export async function isInUse(
     await client.get(joinBytes([SEALS, prefix])) === null;
 }
 
-/** Closes a tenant's name, and deletes nothing. @internal */
+/** Closes the name of the tenant with this prefix, and deletes nothing. @internal */
 export async function closeTenant(
   client: KeyReader,
   prefix: Uint8Array,

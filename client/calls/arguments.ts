@@ -28,8 +28,8 @@ import { describeNoTime, isTemporalTime } from "./time.ts";
 export const STEP_OF: unique symbol = Symbol();
 
 /**
- * A call of several steps, as one of its steps sees it (`transport/timeout.ts`). A step here is one
- * request of the call, such as the read or the write of an `update`.
+ * A call that makes several requests, such as the read and the write of an `update`, as each of
+ * these steps sees it (`transport/timeout.ts`).
  *
  * @internal
  */

@@ -1,8 +1,7 @@
 /**
- * The cursor with which a program resumes a _migration_, the rewriting of all records of a
- * collection (`migration.ts`). A migration works in one shard after the other, so the cursor lists
- * the unfinished shards, each with its last finished key. The cursor begins with the path of the
- * records, because it would skip records of any other collection:
+ * The cursor with which a program resumes a migration. A migration works in one shard after the
+ * other, so the cursor lists the unfinished shards, each with its last finished key. The cursor
+ * begins with the path of the records, because it would skip records of any other collection:
  *
  * ```text
  *   dQ~1.3.3.Ny9h~2.3.3     the prefix "u": shard 1 after the key "7/a", and all of shard 2

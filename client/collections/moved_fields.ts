@@ -1,12 +1,8 @@
 /**
  * Follows the unknown fields of array elements when an update or a migration removes, inserts,
- * sorts or copies elements. An _unknown_ field is a stored field that the schema leaves out of its
- * output, and that the write must keep (`unknown_fields.ts`). A field is recognized by its name and
- * its value, so a misspelled field doesn't pass for a stored field.
- *
- * `withUnknownFields` calls `movedFields` first, and then `rebuiltField`. In both, `input` is
- * the new value as the program has returned it, before the schema has _stripped_ the fields that it
- * doesn't know.
+ * sorts or copies elements (`unknown_fields.ts`). A field is recognized by its name and its value,
+ * so a misspelled field doesn't pass for a stored field. `input` is the new value as the program
+ * has returned it, before the schema has stripped any field.
  *
  * For example, the schema knows only `id`, and the store has `[{ id: 1, note: "a" }, { id: 2 }]`:
  *

@@ -5,7 +5,7 @@
  */
 
 import type { QueryDeleteResult } from "../operations/index_query.ts";
-import { type ListOptions, type Page, type PageOptions } from "../keys/list.ts";
+import type { ListOptions, Page, PageOptions } from "../keys/list.ts";
 import type { Committed, GetOptions } from "../operations/options.ts";
 import type {
   GroupFields,

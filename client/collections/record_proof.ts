@@ -58,6 +58,8 @@ export class RecordProver {
 
   async prove(stored: StoredJson, kind: string): Promise<RecordProof> {
     const upgrades = this.#format.upgrades?.length ?? 0;
+    // A record of a newer version always disagrees if it has a gap, because an upgrade that this
+    // client lacks may have renamed the field.
     if (versionOfKind(kind) > upgrades) {
       return { verdict: "disagrees", survivesUpgrades: true };
     }

@@ -1,8 +1,7 @@
 /**
  * Refuses a put that saves a record which the program has read, and that would remove the record's
- * TTL or unknown fields without saying so. Unknown fields are the stored fields that the schema
- * leaves out. A read shows neither, so reading and saving a login with a TTL would make the login
- * permanent, and would erase the fields of a newer release.
+ * TTL or unknown fields without saying so. A read shows neither, so reading and saving a login with
+ * a TTL would make the login permanent, and would erase the fields of a newer release.
  *
  * Keeping them instead would be a guess: a seat that is paid must stop expiring, and a name that
  * goes to a new owner must not inherit a field.

@@ -15,7 +15,7 @@ import {
 import { checkKeys, KEYS } from "../calls/keys.ts";
 import { type ListIterator, listIterator } from "../calls/list_iterator.ts";
 import { copyPlainData } from "../calls/plain_data.ts";
-import type { Declaration } from "../collections/declared_indexes.ts";
+import type { DeclaredIndex } from "../collections/declared_indexes.ts";
 import type {
   GroupFields,
   SumPaths,
@@ -111,7 +111,7 @@ const LIST = { ...WHERE, limit: "number", returnRevision: "boolean" } as const;
 export class AllTenantReads {
   readonly #names: TenantNames;
   readonly #declared: Requests;
-  readonly #index: Declaration | undefined;
+  readonly #index: DeclaredIndex | undefined;
   readonly #readerOf: (tenant: string) => TenantReader;
 
   constructor(
@@ -119,7 +119,7 @@ export class AllTenantReads {
     { declared, index, readerOf }: {
       /** Its prefix begins with the placeholder for tenants. */
       declared: Requests;
-      index: Declaration | undefined;
+      index: DeclaredIndex | undefined;
       readerOf: (tenant: string) => TenantReader;
     },
   ) {

@@ -21,8 +21,8 @@ import {
 import type { MigrateFunction } from "../collections/migration_plan.ts";
 import { keyOf } from "../calls/keys.ts";
 import {
-  type Declaration,
   declarationsOf,
+  type DeclaredIndex,
   KnownIndexes,
 } from "../collections/declared_indexes.ts";
 import type { ValueFormat } from "../collections/schema.ts";
@@ -58,7 +58,7 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
   readonly #prefix: string;
   readonly #format: ValueFormat<Output>;
   readonly #declared: Requests;
-  readonly #declarations: readonly Declaration[];
+  readonly #declarations: readonly DeclaredIndex[];
   readonly #indexes: TenantIndexes;
 
   /** @internal */
