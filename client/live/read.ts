@@ -15,7 +15,7 @@ import {
   definitionOf,
   type QueryReadOptions,
 } from "../operations/operation.ts";
-import type { RunReads } from "../transactions/run.ts";
+import type { RunReads } from "../transactions/recorded_reads.ts";
 
 /** About the memory of an entry or a group, besides its key and value. */
 const ITEM_BYTES = 300;

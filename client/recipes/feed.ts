@@ -79,7 +79,7 @@ import type { Prefix } from "../calls/prefix.ts";
 import type { Requests } from "../keys/requests.ts";
 import type { Change, Entry } from "../calls/result.ts";
 import type { Shard, Shards } from "../databases/shards.ts";
-import { ShardWatch, sizeOf } from "../keys/watch.ts";
+import { ShardWatch, sizeOf } from "../keys/shard_watch.ts";
 import { ChangeBacklog } from "./change_backlog.ts";
 import { ClusterClock } from "./cluster_clock.ts";
 

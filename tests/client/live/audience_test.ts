@@ -16,7 +16,7 @@ import {
   selectionOf,
 } from "../../../client/operations/index_query.ts";
 import type { Scan } from "../../../client/indexes/scan.ts";
-import type { RunReads } from "../../../client/transactions/run.ts";
+import type { RunReads } from "../../../client/transactions/recorded_reads.ts";
 import { SeenScan } from "../../../client/transactions/scan.ts";
 import "../../harness/seed.ts";
 

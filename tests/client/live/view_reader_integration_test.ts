@@ -15,7 +15,7 @@ import {
   type TxFunction,
 } from "../../../client/client.ts";
 import { Requests } from "../../../client/keys/requests.ts";
-import { ShardWatch } from "../../../client/keys/watch.ts";
+import { ShardWatch } from "../../../client/keys/shard_watch.ts";
 import { SharedSnapshot } from "../../../client/live/snapshots.ts";
 import { Endpoints } from "../../../client/transport/endpoints.ts";
 import { Users } from "../../../client/users.ts";
