@@ -244,11 +244,11 @@ export class RevisionReader {
   ): AsyncGenerator<Match> {
     const seen = new SeenScan(scan);
     const { deadline } = this.#run,
-      onStep = this.#recorded.recorderOf(scan, seen);
+      onResponse = this.#recorded.recorderOf(scan, seen);
     const share = scan.filter.hasTotals
       ? undefined
       : this.#run.shared?.shareCall;
-    const read = { deadline, ignored, onStep, share, run: this.#run };
+    const read = { deadline, ignored, onResponse, share, run: this.#run };
     const candidates = await this.#readPinned((at) =>
       openScan(this.#run.requests, scan, { ...at, ...read })
     );
