@@ -25,30 +25,30 @@ import { describeNoTime, isTemporalTime } from "./time.ts";
  *
  * @internal
  */
-export const STEP_OF: unique symbol = Symbol();
+export const WHOLE_CALL: unique symbol = Symbol();
 
 /**
  * A call that makes several requests, such as the read and the write of an `update`, as each of
- * these steps sees it (`transport/timeout.ts`).
+ * these requests sees it (`transport/timeout.ts`).
  *
  * @internal
  */
 export interface WholeCall {
   /** True if the call has the client's timeout, which starts again while the call waits in line. */
   readonly isPatient: boolean;
-  /** The timeout of all steps together; Infinity if the call is patient. */
+  /** The timeout of all requests together; Infinity if the call is patient. */
   readonly fixedMs: number;
   /** When the timeout of the call first started, by `performance.now()`; Infinity until then. */
   readonly calledMs: number;
-  /** True once a line has let the call or one of its steps join. */
+  /** True once a line has let the call or one of its requests join. */
   readonly isAdmitted: boolean;
-  /** True once the store has answered a step. */
+  /** True once the store has answered a request. */
   readonly hasBegun: boolean;
-  /** Call when a line lets the step join. */
+  /** Call when a line lets the request join. */
   admit(): void;
-  /** Call when the store has answered a call ahead of the step, at `performance.now()`. */
+  /** Call when the store has answered a call ahead of the request, at `performance.now()`. */
   moveUp(atMs: number): void;
-  /** Call when the store has answered the step. */
+  /** Call when the store has answered the request. */
   noteAnswer(): void;
 }
 
@@ -70,7 +70,7 @@ export interface CallOptions {
    *
    * @internal
    */
-  readonly [STEP_OF]?: WholeCall | undefined;
+  readonly [WHOLE_CALL]?: WholeCall | undefined;
 }
 
 /** What an argument must be, the function that checks it, and what to do instead. */
@@ -101,7 +101,7 @@ function isReadable(value: unknown): boolean {
   }
   // A spread copies the mark of `is()`, but no bound.
   for (const _ in value) return describeFilterPart(value) === undefined;
-  // The client's own options, such as `STEP_OF`, have symbols that aren't registered.
+  // The client's own options, such as `WHOLE_CALL`, have symbols that aren't registered.
   return Reflect.ownKeys(value).every((name) =>
     typeof name === "symbol" && Symbol.keyFor(name) === undefined
   );
@@ -353,13 +353,13 @@ export const CALL_OPTIONS = {
 
 /** Splits options into `timeoutMs` and `signal`, which limit the call, and all other options. */
 export function splitOptions<Options extends CallOptions>(
-  { timeoutMs, signal, [STEP_OF]: whole, ...others }: Options,
+  { timeoutMs, signal, [WHOLE_CALL]: whole, ...others }: Options,
 ): [CallOptions, Omit<Options, keyof CallOptions>] {
-  return [{ timeoutMs, signal, [STEP_OF]: whole }, others];
+  return [{ timeoutMs, signal, [WHOLE_CALL]: whole }, others];
 }
 
 /** Only the options that limit a call. */
 export function limitsOf(options: CallOptions): CallOptions {
-  const { timeoutMs, signal, [STEP_OF]: whole } = options;
-  return { timeoutMs, signal, [STEP_OF]: whole };
+  const { timeoutMs, signal, [WHOLE_CALL]: whole } = options;
+  return { timeoutMs, signal, [WHOLE_CALL]: whole };
 }

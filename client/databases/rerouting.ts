@@ -1,7 +1,6 @@
 /**
  * Moves the operations of a shard that has split to the shards that own their keys now, and keeps
- * the order of the calls. A _name_ here is the full name of a shard, which says how many shards the
- * client knows, and so changes with a split (`proto/formats/shard_layout.ts`).
+ * the order of the calls.
  *
  * ```text
  *   WRONG_SHARD ─▶ learn the ─▶ wait until the old names have ─▶ in one step: use the new names,
@@ -15,19 +14,6 @@
  *
  * A shard refuses a write only if no attempt of the write has had an effect there, or ever will. So
  * a held write is sent as a new write, and is still applied once.
- *
- * Each of these rules prevents a further race with a split. Some are implemented in other modules:
- *
- * - A refused call counts as settled. Otherwise, a refused read would block the write behind it,
- *   and the old name would never have answered all that was sent.
- * - The routing changes in one step, so that no call goes by half of a layout with two new splits.
- * - A shard's name also has the number of shards at creation, which a client with the option `lazy`
- *   may assume wrongly. An export states the number of shards in every name, too, and so misses no
- *   new shard.
- * - Renewals of leases follow the owner, or a listener would lose its jobs.
- * - A write waits for whichever feed has its key at the moment of the response. Otherwise, a cache
- *   that still follows the parent could miss the client's own write to the child.
- * - A revert sends each page of keys as one command, because the page has only one write id.
  *
  * @see docs/decisions.md#a-call-states-how-many-shards-its-client-knows
  * @module
@@ -72,6 +58,20 @@ export interface Routes<Shard extends Routed> {
   heirsOf(shard: Shard, shardHash: number | null): Shard[];
 }
 
+/**
+ * Each of these rules prevents a further race with a split. Some are implemented in other modules:
+ *
+ * - A refused call counts as settled. Otherwise, a refused read would block the write behind it,
+ *   and the old name would never have answered all that was sent.
+ * - The routing changes in one step, so that no call goes by half of a layout with two new splits.
+ * - A shard's name also has the number of shards at creation, which a client with the option `lazy`
+ *   may assume wrongly. An export states the number of shards in every name, too, and so misses no
+ *   new shard.
+ * - Renewals of leases follow the owner, or a listener would lose its jobs.
+ * - A write waits for whichever feed has its key at the moment of the response. Otherwise, a cache
+ *   that still follows the parent could miss the client's own write to the child.
+ * - A revert sends each page of keys as one command, because the page has only one write id.
+ */
 export class Rerouting<Shard extends Routed> {
   readonly #routes: Routes<Shard>;
   readonly #connections: Connections;

@@ -12,25 +12,6 @@
  * same shard key. With other keys, it fails, even if they happen to be in the same shard. So a
  * program doesn't depend on the number of shards.
  *
- * In a sharded database, a call carries the _name_ of its shard: the shard's `number`, how many
- * shards the client knows (`known`), and how many the database was created with (`base`). By that
- * name, a shard sees whether the client has missed one of its splits
- * (`proto/formats/shard_layout.ts`). The client then catches up in three steps:
- *
- * 1. The shard answers WRONG_SHARD.
- * 2. The client asks the nodes for their status until `layout` has the split. The shard's old name
- *    is now _outdated_.
- * 3. `rerouting.ts` waits until the pipelines with outdated names have answered all that was sent.
- *    Only then does `#routed`, the layout for new operations, become `layout`. Otherwise, a new
- *    call could overtake an earlier call on the same key.
- *
- * | Kind of call            | Finds its shard with | After WRONG_SHARD                           |
- * | ----------------------- | -------------------- | ------------------------------------------- |
- * | operation of a pipeline | `at`                 | `rerouting.ts` sends it again, after step 3 |
- * | call for one shard key  | `ownerOf`            | `#follow` repeats it, after step 2          |
- * | call in several shards  | `all`, for `across`  | `#follow` repeats it, after step 2          |
- * | stream, such as a watch | `at`, `all`, `named` | its caller goes on in the `successors`      |
- *
  * A client with the option `lazy` doesn't wait for a node when it connects. It must be told the
  * number of shards, because `prefix`, `watch` and the order of calls need the shard of a key at
  * once.
@@ -78,6 +59,11 @@ const POLL_MS = { first: 10, max: 250 };
  * name, and with it a new `Shard`. So keep the key, and not its `Shard`.
  */
 export interface Shard {
+  /**
+   * In a sharded database, each call carries this name: the shard's `number`, how many shards the
+   * client knows (`known`), and how many the database was created with (`base`). By that name, a
+   * shard sees whether the client has missed one of its splits (`proto/formats/shard_layout.ts`).
+   */
   readonly name: ShardName;
   readonly endpoints: Endpoints;
   readonly pipeline: Pipeline;
@@ -92,6 +78,22 @@ export type ShardCall<Result> = (
 /**
  * The shards of a client's database, and the other state that all its prefixes share. The endpoints
  * and the pipeline of a shard are created when the shard is first used.
+ *
+ * A client that has missed a split catches up in three steps:
+ *
+ * 1. The shard answers WRONG_SHARD.
+ * 2. The client asks the nodes for their status until `layout` has the split. The shard's old name
+ *    is now _outdated_.
+ * 3. `rerouting.ts` waits until the pipelines with outdated names have answered all that was sent.
+ *    Only then does `#routed`, the layout for new operations, become `layout`. Otherwise, a new
+ *    call could overtake an earlier call on the same key.
+ *
+ * | Kind of call            | Finds its shard with | After WRONG_SHARD                           |
+ * | ----------------------- | -------------------- | ------------------------------------------- |
+ * | operation of a pipeline | `at`                 | `rerouting.ts` sends it again, after step 3 |
+ * | call for one shard key  | `ownerOf`            | `#follow` repeats it, after step 2          |
+ * | call in several shards  | `all`, for `across`  | `#follow` repeats it, after step 2          |
+ * | stream, such as a watch | `at`, `all`, `named` | its caller goes on in the `successors`      |
  */
 export class Shards {
   /**
@@ -351,8 +353,8 @@ export class Shards {
 
   /**
    * The shards that follow an outdated shard. A lazy client takes the number of shards that it was
-   * given for the base. If that was wrong, its shards have nothing to do with the real shards, and
-   * its shard 0 stands for them all.
+   * given for the base. If that was wrong, its shards match none of the real shards, and its shard
+   * 0 stands for them all.
    */
   #successorsOf({ name }: Shard): Shard[] {
     const { layout } = this;

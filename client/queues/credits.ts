@@ -1,8 +1,8 @@
 /**
  * Divides the `concurrency` of a listener for all tenants among the shards, for `shared_pool.ts`. A
- * _credit_ is one unit of `concurrency`. A shard hands out a job only for a credit of its own, so
- * no job waits in a busy listener while another listener is idle. A job that waited in a listener
- * would also be beyond the reach of a pause.
+ * shard hands out a job only for a credit of its own, so no job waits in a busy listener while
+ * another listener is idle. A job that waited in a listener would also be beyond the reach of a
+ * pause.
  *
  * A credit stays in its shard until another shard has a backlog, so the next job of the same shard
  * needs no request. Shards with a backlog get equal parts, and take turns for the remainder.

@@ -17,10 +17,13 @@
  */
 
 /**
- * Only a `running` job counts for the listener's `concurrency`. The handler of a `stalled` job
- * waits for a call that gets no answer (`shared_pool.ts`). The handler of a `refused` job has
- * failed through no fault of its own, as when the store has refused one of its calls, and will run
- * again (`job_fate.ts`).
+ * Only a `running` job counts for the listener's `concurrency`. In two states, a job _waits for the
+ * store_:
+ *
+ * - `stalled`: a call of its handler has had no answer for a second. Only a listener for all
+ *   tenants has this state (`shared_pool.ts`).
+ * - `refused`: its handler has failed through no fault of its own, as when the store has refused
+ *   one of its calls, and will run again after a pause (`job_fate.ts`).
  */
 export type JobState =
   | "unstarted"

@@ -4,31 +4,18 @@
  *
  * 1. It arrives on a stream (`receiver`), and becomes a {@linkcode HeldJob} in `waiting`
  *    (`unstarted`).
- * 2. The pool takes it from there when a _credit_, one unit of the listener's `concurrency`, is
- *    free (`handler_pool.ts`), and calls `handle` (`running`). `handle` checks the message's
- *    schema, asks `#admit` whether the handler may still start, and runs the program's handler.
- *    Only a listener for all tenants (`shared_pool.ts`) takes the credit away while the handler
- *    waits for a call that gets no answer (`stalled`).
+ * 2. When a credit is free, `handle` checks the message's schema, asks `#admit` whether the handler
+ *    may still start, and runs the program's handler (`running`, at times `stalled`).
  * 3. `#conclude` decides what follows the run. Usually, the session sends the store a finish, which
- *    completes the message, fails it, or gives it back, and the pool frees the credit (`ended`).
- *    But a handler may have failed through no fault of its own, for example at a used-up quota. Its
- *    job may then pause in this session without a credit (`refused`), and return to step 2 through
- *    `waiting` or `retries`.
+ *    completes the message, fails it, or gives it back (`ended`). A `refused` job instead pauses in
+ *    this session, and returns to step 2 through `waiting` or `retries`.
  * 4. When the store has the finish, the session forgets the message.
  *
  * The stream also says which messages are cancelled. Such a job skips to its finish, unless its
  * handler is running.
  *
- * Two words have their own meaning here. A `doubt` is a reason to fear that the lease has ended, so
- * that other listeners may have the messages; no handler starts during a doubt. A `turn` orders the
- * sessions that compete for a credit.
- *
- * A listener begins a new session after it has lost its lease, or has given back a _suspect_, a
- * message that may crash the program (`isolation.ts`). A session's _route_ says where its messages
- * come from (`listener_route.ts`). A listener for all tenants, whose routes are "shared", has a
- * session for each shard. When a shard splits, the sessions of its halves take over the messages,
- * whichever of the four steps these are in. So after an `await`, the code uses `held.session`
- * instead of `this`.
+ * When a shard splits, the sessions of its halves take over the messages, whichever of the four
+ * steps these are in. So after an `await`, the code uses `held.session` instead of `this`.
  *
  * @module
  */
@@ -281,7 +268,10 @@ export class ListenerSession {
     return this.#closed.signal;
   }
 
-  /** Why other listeners may have the messages of this session; null if they can't. */
+  /**
+   * Why other listeners may have the messages of this session; null if they can't. No handler
+   * starts meanwhile.
+   */
   get doubt(): unknown {
     if (this.state === "lost") return this.#lost.signal.reason;
     return this.lease?.doubt ?? null;

@@ -1,23 +1,11 @@
 /**
- * One shard's part of a listener for all tenants. The pool (`shared_pool.ts`) divides the
- * listener's `concurrency` among these shares, in units called _credits_. A share tells its shard
- * its _capacity_: how many jobs the shard may hand out to the listener. Without `prefetch`, a shard
- * with a backlog gets more credits like this:
- *
- * 1. The pool passes each response of the shard's stream to `receive`. If the shard has more jobs
- *    than it may hand out, the share sets `wanted`.
- * 2. The pool sets `used` and `turn`, and `credits.ts` computes the `credits` of all shares.
- * 3. The pool calls `publish`, which turns changed credits into a `capacity` with a new version.
- * 4. `#send` sends the newest capacity, one request at a time, until the shard has accepted it.
- *
- * A job _waits for the store_ if a call of its handler gets no answer, or if its handler has failed
- * through no fault of its own and will run again (`job_state.ts`). Such a job uses no credit, so
- * that it doesn't keep other jobs from running. The shard still counts the job, so the capacity
- * can be higher than the credits.
+ * A _share_ is one shard's part of a listener for all tenants. The pool (`shared_pool.ts`) divides
+ * the listener's credits among the shares. A share _publishes_ its credits to its shard as a
+ * capacity: how many jobs the shard may hand out to the listener. The shard also counts the jobs
+ * that wait for the store, which use no credit, so the capacity can be higher than the credits.
  *
  * The pool starts no job of a _silent_ shard. Each of the following waits may last `SILENCE_TICKS`.
- * The pool measures the wait of a job's call, and then calls `probe`. The share measures the other
- * waits in `tick`, which the pool's timer calls.
+ * The pool measures the wait of a job's call, and the share the other waits, in `tick`.
  *
  * ```text
  *   waiting too long for          consequence          until
@@ -177,6 +165,7 @@ export class ShardShare implements Share {
     }
   }
 
+  /** Sends the newest capacity, one request at a time, until the shard has accepted it. */
   async #send(): Promise<void> {
     const { route, leaseId: lease, closed: signal } = this.#session;
     let attempts = 0;

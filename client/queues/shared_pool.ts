@@ -1,36 +1,15 @@
 /**
- * Decides when the handlers of a listener for all tenants start. Such a listener has a session for
- * each shard. A _credit_ is one unit of its `concurrency`.
- *
- * A shard's _share_ (`shard_share.ts`) has the credits of that shard, and knows whether the shard
- * has a backlog of jobs, or is _silent_ because it doesn't answer. The option `prefetch` lets the
- * listener hold further messages beyond its `concurrency`. An ordinary job goes this way:
- *
- * 1. The listener (`queue_listener.ts`) calls `openStream` for a session. `#divide` gives each
- *    share its credits, which the share _publishes_ to its shard as a _capacity_: the number of
- *    jobs that the shard may hand out to the listener.
- * 2. The shard hands out a job, which the session puts into its list `waiting`.
- * 3. The response causes a `dispatch`, the base class's name for a call of `startJobs`. The job
- *    starts, and takes a credit until its run ends.
- * 4. After a dispatch, the pool divides the credits anew at the end of that iteration of the event
- *    loop (`#settleSoon`).
+ * Decides when the handlers of a listener for all tenants start. Such a listener has a session and
+ * a share (`shard_share.ts`) for each shard. A job takes a credit from its start until its run
+ * ends.
  *
  * Without `prefetch`, the pool divides its credits among the shards (`credits.ts`). It never waits
  * for a shard to give up a credit, because that shard may be down. If a job then arrives without a
  * free handler, the pool gives the job back at once. With `prefetch`, each shard has all credits.
  *
- * A job that _waits for the store_ has no credit, so one tenant's trouble doesn't stop the other
- * tenants. It is in one of two states (`job_state.ts`):
- *
- * - _Stalled:_ a call of its handler has had no answer for a second, as the pool's own timer
- *   notices. With the answer, the job runs on at once, even above `concurrency`. If it waited for a
- *   credit, the jobs with all credits could wait for ever for a lock or a connection that the
- *   stalled job holds.
- * - _Refused:_ its handler has failed through no fault of its own, as when the store has refused
- *   one of its calls. After a pause, the job waits in its session's list `retries` for a new run.
- *
- * While the listener has jobs of a shard that wait for the store, that shard passes over each
- * tenant of which the listener holds `concurrency` jobs (`shard_share.ts`).
+ * A job that waits for the store (`job_state.ts`) has no credit, so one tenant's trouble doesn't
+ * stop the other tenants. While the listener has such jobs of a shard, that shard passes over each
+ * tenant of which the listener holds `concurrency` jobs.
  *
  * @module
  */
@@ -137,8 +116,8 @@ export class SharedPool extends HandlerPool {
    * 3. Among the sessions with that kind of job, `#firstLine` chooses.
    * 4. If handlers have blocked the event loop too long, `claimTurn` postpones the dispatch.
    * 5. With `prefetch`, a new job goes back to the store if its tenant could stall too many jobs.
-   * 6. The dispatch ends if the job must wait because of a _suspect_, a message that may crash the
-   *    program and therefore runs alone (`suspect_gate.ts`).
+   * 6. The dispatch ends if the job must wait because of a suspect, which runs alone
+   *    (`suspect_gate.ts`).
    */
   protected override startJobs(): void {
     this.#settleSoon();
@@ -341,6 +320,11 @@ export class SharedPool extends HandlerPool {
     };
   }
 
+  /**
+   * With the answer, a stalled job runs on at once, even above `concurrency`. If it waited for a
+   * credit, the jobs with all credits could wait for ever for a lock or a connection that the
+   * stalled job holds.
+   */
   #noteAnswer(held: HeldJob, openCalls: number): void {
     if (openCalls === 0) this.#calling.delete(held);
     else this.#calling.set(held, 0);

@@ -3,26 +3,6 @@
  * have changed. The feed carries no values, so writes of other keys cost the cache only a few bytes
  * each.
  *
- * A _slot_ is what the cache has of one key. It is _empty_, _reading_ (it has a `read`) or _filled_
- * (it has an `entry`):
- *
- * ```text
- *   event                                        the key's slot afterwards
- *   a miss sends a read                          reading
- *   the read returns                             filled; empty if a newer change was reported
- *   the read fails                               none
- *   the feed reports a change, while reading     still reading, and `changedAt` notes the change
- *   the feed reports a change after the entry    empty
- *   this client writes the key                   empty, so that later callers see the write
- *   this client puts it without TTL or lease     reading: the put's response yields the entry
- *   an eviction, or a watch opens or fails       none
- * ```
- *
- * A key without a slot gets one only from a read. A put counts as a read only if the key has a slot
- * and the feeds are _fresh_: a node has confirmed within `staleMsMax` that the feeds lack no
- * change. A new read or a write of the key replaces the slot's object, so an overtaken read finds
- * that it has lost its slot.
- *
  * `get` takes the first of these ways that is open:
  *
  * 1. A hit. The slot must be filled, the feeds fresh, and the entry's TTL not ended. No _wide_
@@ -63,7 +43,26 @@ const BYTES_DEFAULT = 32 * 1024 * 1024;
  */
 const EVICTED_TO = 0.98;
 
-/** What the cache has of a key. Each read of the key from the cluster makes a new slot. */
+/**
+ * What the cache has of a key. It is _empty_, _reading_ (it has a `read`) or _filled_ (it has an
+ * `entry`):
+ *
+ * ```text
+ *   event                                        the key's slot afterwards
+ *   a miss sends a read                          reading
+ *   the read returns                             filled; empty if a newer change was reported
+ *   the read fails                               none
+ *   the feed reports a change, while reading     still reading, and `changedAt` notes the change
+ *   the feed reports a change after the entry    empty
+ *   this client writes the key                   empty, so that later callers see the write
+ *   this client puts it without TTL or lease     reading: the put's response yields the entry
+ *   an eviction, or a watch opens or fails       none
+ * ```
+ *
+ * A key without a slot gets one only from a read. A put counts as a read only if the key has a slot
+ * and the feeds are fresh. A new read or a write of the key replaces the slot's object, so an
+ * overtaken read finds that it has lost its slot.
+ */
 interface Slot {
   /** The cached entry; null if the key doesn't exist; undefined until a read has returned. */
   entry: Entry | null | undefined;

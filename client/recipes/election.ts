@@ -1,7 +1,6 @@
 /**
  * Elections among programs: one leads, the others wait, and any program can observe the leader. An
- * election works like a lock (`candidate.ts`). It is not to be confused with the election of the
- * cluster's leader, in `replicate/election.ts`.
+ * election works like a lock (`candidate.ts`).
  *
  * @module
  */

@@ -13,31 +13,8 @@
  *        └─ the watch failed ┘  └────────────────────────────────────────┘
  * ```
  *
- * `Feeds` has one `Feed` for each shard that can have keys with the prefix. Each feed goes through
- * this loop by itself, and passes its changes to the `Copy`, which is the cache or the mirror. A
- * feed is in one of two states:
- *
- * - _Fresh:_ until `freshUntilMs`, which is `staleMsMax` after the request of the last confirmation
- *   that has succeeded. The copy is fresh while all its feeds are.
- * - _Stale:_ before the first confirmation, and after that time. A feed also becomes stale at once
- *   if its watch fails, or if `catchUp` gives up. Only a confirmation that is requested after that
- *   moment makes the feed fresh again.
- *
- * A program must read its own writes, so the client tells `Feeds` of them (`track`). After a write,
- * the copy can call `catchUp`, which ends the pause and waits for a confirmation that is requested
- * after that call. If none comes before the write's timeout or abort, or before the feed's
- * freshness ends, `catchUp` gives up. So afterwards, the copy either has the write or is stale.
- *
- * When a shard splits, `Feeds.replace` gives each successor a feed, which takes over the old feed's
- * `freshUntilMs`.
- *
- * Opening, loading and confirming take three round trips. So while its first watch opens, a feed
- * also lists the keys. If one call returns them all, they are the copy, and that linearizable read
- * counts as the first confirmation.
- *
- * The age of a confirmation includes the time for which the machine was suspended
- * (`elapsed_time.ts`). A jump of the wall clock may mean that the machine has just woken up, so the
- * feed then asks for a confirmation at once.
+ * Each shard that can have keys with the prefix has a `Feed`, which goes through this loop by
+ * itself, and passes its changes to the `Copy`: the cache or the mirror.
  *
  * Linearizable local reads would need clocks, and would make each writer wait for every holder of a
  * copy, as in Chubby.
@@ -320,7 +297,22 @@ export class Feeds {
   }
 }
 
-/** Watches one shard, passes its changes to the copy, and has the watch confirmed. @internal */
+/**
+ * Watches one shard, passes its changes to the copy, and has the watch confirmed. A feed is in one
+ * of two states:
+ *
+ * - _Fresh:_ until `freshUntilMs`, which is `staleMsMax` after the request of the last confirmation
+ *   that has succeeded. The copy is fresh while all its feeds are.
+ * - _Stale:_ before the first confirmation, and after that time. A feed also becomes stale at once
+ *   if its watch fails, or if `catchUp` gives up. Only a confirmation that is requested after that
+ *   moment makes the feed fresh again.
+ *
+ * The age of a confirmation includes the time for which the machine was suspended
+ * (`transport/elapsed_time.ts`). A jump of the wall clock may mean that the machine has just woken
+ * up, so the feed then asks for a confirmation at once.
+ *
+ * @internal
+ */
 export class Feed {
   readonly shard: Shard;
   /** See {@linkcode Feeds.freshUntilMs}. */
@@ -365,7 +357,13 @@ export class Feed {
     return this.#backlog.isEmpty ? watch.token : null;
   }
 
-  /** Resolves when the copy has all writes from before this call, or is stale until it has them. */
+  /**
+   * Resolves when the copy has all writes from before this call, or is stale until it has them. A
+   * program must read its own writes, so a copy calls this after a write of its client.
+   *
+   * It ends the pause, and waits for a confirmation that is requested after this call. If none
+   * comes before the write's timeout or abort, or before the feed's freshness ends, it gives up.
+   */
   catchUp(endMs: number, signal?: AbortSignal): Promise<void> | void {
     this.#mayListConfirm = false;
     const untilMs = Math.max(this.freshUntilMs, this.#askedUntilMs);
@@ -435,6 +433,10 @@ export class Feed {
   /**
    * Opens one watch, loads the copy, and keeps confirming the watch. Rejects when the watch has
    * ended.
+   *
+   * Opening, loading and confirming take three round trips. So while its first watch opens, a feed
+   * also lists the keys. If one call returns them all, they are the copy, and that linearizable
+   * read counts as the first confirmation.
    */
   async #follow(): Promise<never> {
     const { copy, prefix, range, staleMsMax } = this.#feeds;

@@ -1,14 +1,6 @@
 /**
- * A complete local copy of the keys with a prefix. Each shard that can have such keys gets a feed
- * (`feed.ts`), which keeps the copy up to date, through the callbacks in the mirror's constructor:
- *
- * 1. The feed opens a watch, and calls `load`, which replaces all keys of that feed at once.
- * 2. The feed calls `apply` with the changes of whole revisions.
- * 3. The feed regularly has a node _confirm_ that the watch has missed nothing. The mirror is
- *    _fresh_ while the last confirmation of each feed is younger than `staleMsMax`.
- *    `Mirror.open` returns once all feeds are confirmed.
- * 4. If the watch or the load fails, the feed calls `lose`, and begins again at 1, unless the
- *    database was replaced.
+ * A complete local copy of the keys with a prefix, which feeds (`feed.ts`) keep up to date.
+ * `Mirror.open` returns once all feeds are confirmed.
  *
  * What a read of the mirror does depends on the first of these cases that applies:
  *
@@ -20,9 +12,8 @@
  * ```
  *
  * No watch delivers the renewal of a TTL. So the mirror _rereads_ a key with a TTL shortly before
- * the TTL ends, and after its own client has written the key. The mirror renews nothing itself:
- * `#renew` only learns of renewals. Reads leave out a key whose TTL has ended, even before the feed
- * has delivered its delete.
+ * the TTL ends, and after its own client has written the key. Reads leave out a key whose TTL has
+ * ended, even before the feed has delivered its delete.
  *
  * @module
  */
@@ -69,9 +60,9 @@ interface OpenOptions extends MirrorOptions, Pick<Copy, "check"> {}
 
 const BYTES_DEFAULT = 1024 * 1024 * 1024;
 /** How long before the end of its TTL a key is read again. */
-const RENEWAL_LEAD_MS = 200;
+const REREAD_LEAD_MS = 200;
 /** The shortest pause between two rounds of reading the keys whose TTL is about to end. */
-const RENEWAL_PAUSE_MS = 50;
+const REREAD_PAUSE_MS = 50;
 
 /**
  * The mirror has outgrown `bytesMax`, so its reads throw. The class tells this apart from the rate
@@ -117,8 +108,8 @@ export class Mirror implements Disposable {
    */
   readonly #refusals = new Map<Feed, unknown>();
   /** When the next round of reads is due, by `performance.now()`. */
-  #renewAtMs = Infinity;
-  #renewTimer: ReturnType<typeof after>;
+  #rereadAtMs = Infinity;
+  #rereadTimer: ReturnType<typeof after>;
 
   private constructor(requests: Requests, { check, ...options }: OpenOptions) {
     this.#bytesMax = options.bytesMax ?? BYTES_DEFAULT;
@@ -129,9 +120,9 @@ export class Mirror implements Disposable {
         check: check && inPresentContext(check),
         load: (feed, state) => this.#load(feed, state),
         // A stale mirror reads its due TTLs again before it counts as fresh.
-        prepare: () => this.#renew(),
+        prepare: () => this.#rereadDue(),
         // A node has sent the cluster's time, by which a TTL may end sooner than estimated.
-        onTime: () => this.#scheduleRenewal(),
+        onTime: () => this.#scheduleReread(),
         // After a split, the keys stay in the mirror, and move to the feeds of the new shards.
         handOver: (feed, heirOf) => {
           this.#refusals.delete(feed);
@@ -158,7 +149,7 @@ export class Mirror implements Disposable {
       { ...options, bytesMax: this.#bytesMax },
     );
     this.#feeds.closing.signal.onabort = () => {
-      clearTimeout(this.#renewTimer);
+      clearTimeout(this.#rereadTimer);
       this.#feeds.confirmed.reject(closedError());
     };
   }
@@ -305,38 +296,38 @@ export class Mirror implements Disposable {
     this.#items.set(name, item);
     if (item.entry.expiresAtMs === null) return;
     this.#expiring.set(name, item.entry.expiresAtMs);
-    this.#scheduleRenewal();
+    this.#scheduleReread();
   }
 
   /**
    * Sets the timer for the next key that must be read again. A jump of the wall clock alone makes
    * no key due, or a clock that is set ahead would make the mirror read all its keys.
    */
-  #scheduleRenewal(): void {
+  #scheduleReread(): void {
     const atMs = this.#unverified.size > 0
       ? 0
-      : this.#feeds.clock.toMonotonic(this.#expiring.firstMs) - RENEWAL_LEAD_MS;
-    if (atMs >= this.#renewAtMs || this.#feeds.closing.signal.aborted) return;
-    this.#renewAtMs = atMs;
-    clearTimeout(this.#renewTimer);
-    const ms = Math.max(atMs - performance.now(), RENEWAL_PAUSE_MS);
-    this.#renewTimer = after(
+      : this.#feeds.clock.toMonotonic(this.#expiring.firstMs) - REREAD_LEAD_MS;
+    if (atMs >= this.#rereadAtMs || this.#feeds.closing.signal.aborted) return;
+    this.#rereadAtMs = atMs;
+    clearTimeout(this.#rereadTimer);
+    const ms = Math.max(atMs - performance.now(), REREAD_PAUSE_MS);
+    this.#rereadTimer = after(
       Math.min(ms, TIMER_MS_MAX),
-      () => void this.#renew(),
+      () => void this.#rereadDue(),
     );
   }
 
   /**
    * Reads the keys again whose TTL is about to end, to learn whether another client has renewed it.
    */
-  async #renew(): Promise<void> {
-    clearTimeout(this.#renewTimer);
-    this.#renewAtMs = -Infinity; // No timer begins another round meanwhile.
+  async #rereadDue(): Promise<void> {
+    clearTimeout(this.#rereadTimer);
+    this.#rereadAtMs = -Infinity; // No timer begins another round meanwhile.
     const unixMs = this.#feeds.clock.fromMonotonic(performance.now());
-    const due = this.#expiring.due(unixMs + RENEWAL_LEAD_MS);
+    const due = this.#expiring.due(unixMs + REREAD_LEAD_MS);
     await this.#reread([...new Set([...this.#unverified, ...due])]);
-    this.#renewAtMs = Infinity;
-    this.#scheduleRenewal();
+    this.#rereadAtMs = Infinity;
+    this.#scheduleReread();
   }
 
   /**
@@ -384,7 +375,7 @@ export class Mirror implements Disposable {
       }
       if (entry !== undefined) return;
       this.#unverified.add(name);
-      this.#scheduleRenewal();
+      this.#scheduleReread();
     }));
   }
 }

@@ -18,8 +18,7 @@ import type { Match } from "./query.ts";
 import { SeenScan } from "./scan.ts";
 
 /**
- * How a run would choose its revision by itself. Here, to _pin_ is to choose the one revision at
- * which the run makes all its reads.
+ * How a run would pin its revision by itself.
  *
  * @internal
  */

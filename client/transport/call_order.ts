@@ -17,10 +17,6 @@
  * All writes go through the log, and so does a read between two unsettled writes of its key. So
  * thousands of calls on one key take only a few round trips.
  *
- * Ranges have no order, with one exception. The first batch of a range's delete is a *barrier*,
- * which the later writes that may be in its range follow. Otherwise, a retry of that batch could
- * delete what they wrote.
- *
  * No node could find this order alone. If the response to a read is lost, the next node gets the
  * read after a later write has been applied. Either every read would take a log entry, or the node
  * would read an old revision, which still shows a later renewal of the key's TTL. And only the
@@ -39,7 +35,13 @@ export interface OrderedCall<Call> {
   readonly sequence: number;
   /** Its keys, as {@linkcode namesOf} returns them. */
   readonly keys: readonly string[];
-  /** Set for a barrier: the result of {@linkcode commonPrefixOf} for its range. */
+  /**
+   * Set for a barrier: the result of {@linkcode commonPrefixOf} for its range.
+   *
+   * Ranges have no order, with one exception. The first batch of a range's delete is a _barrier_,
+   * which the later writes that may be in its range follow. Otherwise, a retry of that batch could
+   * delete what they wrote.
+   */
   readonly barrierPrefix?: string | undefined;
   readonly settled: boolean;
   readonly isInFlight: boolean;

@@ -32,9 +32,9 @@ export function withCaller(error: unknown): unknown {
 }
 
 /**
- * Like {@linkcode withCaller}, for a call of many steps. Its error may come from a timer, or from
- * so deep within the client that the ten frames of a stack end before the program. The error keeps
- * its class and its own frames, which may show a line of a transaction's function.
+ * Like {@linkcode withCaller}, for a call of many requests. Its error may come from a timer, or
+ * from so deep within the client that the ten frames of a stack end before the program. The error
+ * keeps its class and its own frames, which may show a line of a transaction's function.
  */
 export function addCaller(error: unknown): unknown {
   if (!(error instanceof DkvError)) return error;

@@ -2,26 +2,7 @@
  * A connection to one node and the calls on it, whatever carries them: `socket_channel.ts` speaks
  * gRPC, and `fetch_channel.ts` gRPC-Web. The rest of the client knows only this module.
  *
- * A _call_ here is one gRPC call on one node, such as an attempt or the stream of a pipeline.
- * Nothing in this module retries. A call goes like this:
- *
- * 1. `connections.ts` provides the node's current {@linkcode Channel}, or creates a new channel if
- *    the current channel isn't usable. A channel takes calls even before it is established.
- * 2. `Channel.call` starts a {@linkcode ClientCall}. Its owner sends messages with `send` or
- *    `queue`, and then calls `end`.
- * 3. The subclass passes the responses to `receive`, which calls the owner's handlers.
- * 4. The first of these events ends the call. All but `cancel` call `onEnd`:
- *    - The node sends its status, the connection fails, or the signal is aborted.
- *    - `timeoutMs` passes. A call with `onProgress` can get more time while the connection delivers
- *      responses that may be ahead of its own response.
- *    - The node's _heartbeats_, which are empty messages, stop for more than `SILENT_TICKS_MAX`
- *      ticks (`silence.ts`). A call whose timeout is at most that long asks for no heartbeats.
- *    - The owner calls `cancel`.
- *
- * The client _retires_ a channel that it no longer wants, for example because its heartbeats have
- * stopped: the channel's calls go on, and new calls get a new channel. `socket_channel.ts` has the
- * states of a connection. Over `fetch`, the runtime manages the connections, so `retire` does
- * nothing.
+ * Nothing in this module retries.
  *
  * @see docs/decisions.md#the-client-library-speaks-grpc-itself
  * @module
@@ -206,7 +187,10 @@ export interface ChannelOptions {
   readonly onLate: () => boolean;
 }
 
-/** A connection. After a failure, create a new connection. */
+/**
+ * A connection. It takes calls even before it is established. After a failure, create a new
+ * connection.
+ */
 export abstract class Channel<Call extends ClientCall = ClientCall> {
   readonly address: string;
   /** True once the node has sent anything, unless the connection has ended. */
@@ -265,8 +249,10 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
   flush(): void {}
 
   /**
-   * Takes no new calls, and closes the connection when its calls have ended. The client then opens
-   * a new connection, which a load balancer may give to another node.
+   * Gives up a connection that the client no longer wants, for example because the node is silent
+   * or shutting down. It takes no new calls, and closes when its calls have ended. The client then
+   * opens a new connection, which a load balancer may give to another node. Over `fetch`, the
+   * runtime manages the connections, so this does nothing.
    */
   retire(): void {}
 
@@ -295,7 +281,19 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
   }
 }
 
-/** A call of one method. The node gets its messages in order. */
+/**
+ * One gRPC call on one node, such as an attempt or the stream of a pipeline. Its owner sends
+ * messages with `send` or `queue`, which the node gets in order, and then calls `end`.
+ *
+ * The first of these events ends the call. All but `cancel` call `onEnd`:
+ *
+ * - The node sends its status, the connection fails, or the signal is aborted.
+ * - `timeoutMs` passes. {@linkcode CallLimits.onProgress} can give the call more time.
+ * - The node's _heartbeats_, which are empty messages, stop for more than `SILENT_TICKS_MAX` ticks
+ *   (`silence.ts`). That also retires the channel. A call whose timeout is at most that long asks
+ *   for no heartbeats.
+ * - The owner calls `cancel`.
+ */
 export abstract class ClientCall {
   readonly channel: Channel;
   /**

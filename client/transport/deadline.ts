@@ -1,38 +1,21 @@
 /**
- * The timeout (`timeout.ts`) of a call that consists of several steps, such as a transaction, and
- * what else these steps share. A _step_ here is one request or one wait of the call. The call has
- * the first of these timeouts that is given:
+ * The timeout (`timeout.ts`) of a call that makes several requests or waits, such as a transaction,
+ * and what else they share. The call has the first of these timeouts that is given:
  *
- * 1. The `timeoutMs` that the program has passed. This timeout is _fixed_: its end never moves.
- * 2. The client's default timeout. This timeout is _patient_: it starts again each time that the
- *    call _moves up_, that is, when the store answers a call ahead of it.
+ * 1. The `timeoutMs` that the program has passed, which is fixed.
+ * 2. The client's default timeout, which is patient.
  * 3. None, if the deadline has no client. Each request then has the client's timeout by itself.
  *
- * The call passes `left()` as the options of each request, and awaits other promises through
- * `wait`. If the call has a timeout, each request gets a timeout of the same kind, which reports to
- * the call's deadline:
- *
- * ```text
- *   method       is called when                          effect on the call
- *   admit        the request joins a line (`line.ts`)    its memory counts from now on
- *   moveUp       the store answers a call ahead          a patient timeout starts again
- *   noteAnswer   the store answers the request           it has begun (`Timeout.hasBegun`)
- * ```
- *
- * A call _leads_ a line while it has one of the slots for which the calls in that line wait.
- * `slots.ts` marks that time with `lead` and `stopLeading`. Each `moveUp` and `noteAnswer` of a
- * leading call makes the waiting calls move up, too.
- *
- * A call that repeats its commit after a conflict reports that with `noteConflict`. The call then
- * gives up a little early (`LAST_PART`). After `PATIENT_CONFLICTS_MAX` conflicts, its timeout no
- * longer starts again, and its progress no longer makes other calls move up.
+ * Pass `left()` as the options of each request, and await other promises through `wait`. If the
+ * call has a timeout, each request gets a timeout of the same kind, which reports to the call's
+ * deadline as its `WholeCall`.
  *
  * @module
  */
 
 import { DkvError } from "../../base/errors.ts";
 import { performance } from "../../base/time/timer.ts";
-import { type CallOptions, STEP_OF } from "../calls/arguments.ts";
+import { type CallOptions, WHOLE_CALL } from "../calls/arguments.ts";
 import { onAbort } from "../calls/signals.ts";
 import { watchDeadline } from "./deadline_watcher.ts";
 import type { Line, LineClient, Waiting } from "./line.ts";
@@ -40,10 +23,10 @@ import { type ClientTimeout, Timeout } from "./timeout.ts";
 import { attend } from "./worker_requests.ts";
 
 /**
- * Once a call has had a conflict, it begins no step in the last part of its timeout. A step that
- * began so late would fail with NO_LEADER or an unknown outcome, and hide that conflicts have used
- * up the time. The last part is twice as long as the slowest commit, but within these shares of the
- * timeout.
+ * Once a call has had a conflict, it sends no request in the last part of its timeout. A request
+ * that began so late would fail with NO_LEADER or an unknown outcome, and hide that conflicts have
+ * used up the time. The last part is twice as long as the slowest commit, but within these shares
+ * of the timeout.
  */
 const LAST_PART = { min: 0.05, max: 0.25 };
 /**
@@ -116,7 +99,11 @@ export class Deadline extends Timeout {
     this.addBytes(bytes);
   }
 
-  /** Until {@linkcode stopLeading}, each progress of this call moves the line. */
+  /**
+   * A call _leads_ a line while it has one of the slots for which the calls in that line wait.
+   * Until {@linkcode stopLeading}, each `moveUp` and `noteAnswer` of this call makes the waiting
+   * calls move up, too.
+   */
   lead(line: LedLine): void {
     (this.#led ??= new Set()).add(line);
   }
@@ -142,9 +129,9 @@ export class Deadline extends Timeout {
   }
 
   /**
-   * Returns the options for the next step: the time that is left, and the signal. If the call has
-   * no timeout, the options have none either, so that the step gets the timeout of the client.
-   * `STEP_OF` names this deadline, to which the step reports.
+   * Returns the options for the next request: the time that is left, and the signal. If the call
+   * has no timeout, the options have none either, so that the request gets the timeout of the
+   * client. `WHOLE_CALL` names this deadline, to which the request reports.
    *
    * @throws {DkvError} DEADLINE_EXCEEDED, or the reason of the abort.
    */
@@ -154,7 +141,7 @@ export class Deadline extends Timeout {
     if (!this.#hasTimeout) return { signal };
     const timeoutMs = this.leftMs;
     if (timeoutMs <= 0 || timeoutMs < this.#lastPartMs) throw this.#late();
-    return { timeoutMs, signal, [STEP_OF]: this };
+    return { timeoutMs, signal, [WHOLE_CALL]: this };
   }
 
   /**
@@ -176,14 +163,14 @@ export class Deadline extends Timeout {
   }
 
   /**
-   * Waits for a promise, but only until the deadline or the abort. The step itself goes on, so it
-   * should be a step that changes nothing. `failure` begins the message of the error, such as "The
-   * watch did not open". Pass a function if that text is too costly to make for each call.
+   * Waits for a promise, but only until the deadline or the abort. Its work goes on, so that work
+   * should change nothing. `failure` begins the message of the error, such as "The watch did not
+   * open". Pass a function if that text is too costly to make for each call.
    *
-   * @throws {DkvError} DEADLINE_EXCEEDED, the reason of the abort, or the error of the step.
+   * @throws {DkvError} DEADLINE_EXCEEDED, the reason of the abort, or the error of the promise.
    */
   wait<Result>(
-    step: Promise<Result>,
+    work: Promise<Result>,
     failure?: string | (() => string),
   ): Promise<Result> {
     const signal = this.#signal;
@@ -200,7 +187,7 @@ export class Deadline extends Timeout {
           () => fail(this.#late(failure)),
         );
         const unlisten = signal && onAbort(signal, () => fail(signal.reason));
-        step.then((result) => (end(), resolve(result)), fail);
+        work.then((result) => (end(), resolve(result)), fail);
         if (signal?.aborted) fail(signal.reason);
       }),
     );
@@ -230,7 +217,7 @@ export class Deadline extends Timeout {
  * any timeout without a client, counts from the call itself, so it gets an iteration that ends now.
  */
 function clientTimeoutOf(
-  { timeoutMs, [STEP_OF]: whole }: CallOptions,
+  { timeoutMs, [WHOLE_CALL]: whole }: CallOptions,
   client: ClientTimeout | undefined,
 ): ClientTimeout {
   if (client && (timeoutMs === undefined || whole?.isPatient)) return client;

@@ -59,8 +59,8 @@ export interface RetryOptions extends CallOptions {
   /** Replaces the timeout of the first attempt, for calls that are expensive to repeat. */
   readonly firstAttemptMs?: number | undefined;
   /**
-   * True for a step of a call that has begun earlier. A closing client refuses new calls, but still
-   * sends such steps.
+   * True for a request of a call that has begun earlier. A closing client refuses new calls, but
+   * still sends such requests.
    */
   readonly continuesCall?: boolean;
   /**

@@ -7,8 +7,9 @@
  * A waiting call is refused if it has less than two round trips left. Such a call proves that the
  * line is too long for its timeout, so the line then counts as overloaded, and is kept short until
  * the refusals end. In a line that stayed almost as long as the timeout, a transaction would have
- * no time for its second step, and each slow response would leave a write with an unknown outcome.
- * Each such write makes the store refuse the client's other writes in flight (`Session.givenUp`).
+ * no time for its second request, and each slow response would leave a write with an unknown
+ * outcome. Each such write makes the store refuse the client's other writes in flight
+ * (`Session.givenUp`).
  *
  * The longest timeout of a call that was late, or found the line full, is the "missed timeout", by
  * which the waits in an overloaded line are measured.

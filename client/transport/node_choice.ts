@@ -14,18 +14,9 @@
  * request to it has failed since. The status of nodes that aren't serving is queried every two
  * seconds.
  *
- * An _endpoint_ (`endpoint.ts`) is what the client knows of one node. After one node has gone
- * silent, the other nodes are _in doubt_: their connections may be dead, too, until they answer a
- * status query. A node _has data_ if it is serving, isn't in doubt, and has a replica of the
- * database. A node without a replica would pass each read on to another node.
- *
- * The subclass `Endpoints` (`endpoints.ts`) and the pipeline send the requests. They ask `current`
- * or `nextReader` for a node, and await a _search_, `find`, if there is none. They report a failed
- * node with `avoid`, and the pipeline reports the leader that a response names with `follow`.
- *
- * In a Cloudflare Worker, a search belongs to the request that has started it, and would silently
- * end with that request. `keepRequestAlive` and `SHARED_WORK_MS_MAX` (`worker_requests.ts`) deal
- * with that, and have no effect in other runtimes.
+ * After one node has gone silent, the other nodes are _in doubt_: their connections may be dead,
+ * too, until they answer a status query. A node _has data_ if it is serving, isn't in doubt, and
+ * has a replica of the database. A node without a replica would pass each read on to another node.
  *
  * @module
  */
@@ -189,10 +180,9 @@ export class NodeChoice {
   }
 
   /**
-   * True if a parallel get, at the current node and with `reader` as its witness, is faster than an
-   * ordinary get at `reader`. A _parallel get_ asks the leader for the value, and at the same time
-   * asks a follower, the _witness_, to confirm who leads (`parallel_get.ts`). So the current node
-   * must be near, and must be the leader. Only followers offer to be a witness (`isWitness`).
+   * True if a parallel get (`parallel_get.ts`), at the current node and with `reader` as its
+   * witness, is faster than an ordinary get at `reader`. For that, the current node must be near,
+   * and must be the leader. Only followers offer to be a witness (`isWitness`).
    */
   prefersParallel(reader: Endpoint): boolean {
     const leader = this.#current;
@@ -259,8 +249,12 @@ export class NodeChoice {
   }
 
   /**
-   * Queries all nodes until one responds, and makes it the current node. Concurrent calls share one
-   * search.
+   * The _search_: queries all nodes until one responds, and makes it the current node. Concurrent
+   * calls share one search.
+   *
+   * In a Cloudflare Worker, a search belongs to the request that has started it, and would silently
+   * end with that request. `keepRequestAlive` and `SHARED_WORK_MS_MAX` (`worker_requests.ts`) deal
+   * with that, and have no effect in other runtimes.
    *
    * @throws {DkvError} CANCELLED when the client is closed.
    */

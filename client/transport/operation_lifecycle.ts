@@ -1,11 +1,10 @@
 /**
- * The beginning and the end of each operation of a pipeline. `pipeline.ts` calls these methods, and
- * does the sending in between.
+ * The beginning and the end of each operation of a pipeline. `pipeline.ts` does the sending in
+ * between.
  *
- * `begin` gives an operation its place among the calls on its keys (`call_order.ts`), and a write
- * its sequence number. The operation then joins the send queue, whose new operations wait in a line
- * (`line.ts`). Each operation is _settled_ exactly once, and the calls that have waited for it then
- * go on:
+ * An operation begins with its place among the calls on its keys (`call_order.ts`), and a write
+ * with its sequence number. Each operation is settled exactly once, and the calls that have waited
+ * for it then go on:
  *
  * | Settled by          | When                                   | The caller gets                |
  * | ------------------- | -------------------------------------- | ------------------------------ |
@@ -15,16 +14,8 @@
  * | the caller's signal | it is aborted                          | an error                       |
  * | `handOver`          | its shard has split                    | nothing yet                    |
  *
- * Only an operation that has had no effect is handed over. The pipeline of the key's new shard
- * takes it with `adopt`, and answers the caller (`../databases/rerouting.ts`). If a write ends with
- * an error although it may still take effect, the client's session counts it as _given up_.
- *
- * An operation stays behind the earlier calls on its keys in one of two ways. It _follows_ the
- * calls in `pending.follows`: its request names their sequence numbers, and the store applies them
- * first. For the calls in `pending.earlier`, the client holds the operation back until they are
- * settled. Only operations _in the log_, which have a sequence number, can follow or be followed.
- * These are all writes, and some reads between two writes of their key. Other reads have the
- * sequence number 0.
+ * If a write ends with an error although it may still take effect, the client's session counts it
+ * as _given up_.
  *
  * @module
  */
@@ -65,8 +56,8 @@ export interface SubmitOptions<Response, Result> extends CallOptions {
    */
   readonly shardHash: number | null;
   /**
-   * True for a step of a call that has begun earlier (`client/waiting/turns.ts`). A closing client
-   * refuses new calls, but still sends such steps.
+   * True for a request of a call that has begun earlier (`client/waiting/turns.ts`). A closing
+   * client refuses new calls, but still sends such requests.
    */
   readonly continuesCall?: boolean;
   /**
@@ -126,7 +117,6 @@ export class OperationLifecycle {
       options.signal?.throwIfAborted();
       const timeout = new Timeout(options, this.#client);
       const keys = namesOf(options.targets);
-      // A "patient" timeout is the client's default, which starts again while the line moves.
       const first = timeout.isPatient
         ? this.#firstParkedAhead(keys)
         : undefined;
@@ -201,8 +191,9 @@ export class OperationLifecycle {
   }
 
   /**
-   * Ends an operation that has had no effect in this shard, but leaves its promise to `reroute`.
-   * The calls that have waited for the operation go on, and are handed over in turn.
+   * Ends an operation that has had no effect in this shard, but leaves its promise to `reroute`:
+   * the pipeline of the key's new shard adopts the operation, and answers the caller. The calls
+   * that have waited for the operation go on, and are handed over in turn.
    */
   handOver(pending: PendingOperation): void {
     // `reroute` counts the write first. Otherwise, a closing client would see no write to wait for.
@@ -334,7 +325,10 @@ export class OperationLifecycle {
   }
 }
 
-/** True for an unsettled operation that goes through the log, so that a request can name it. */
+/**
+ * True for an unsettled operation that goes through the log, so that a request can name it. Only
+ * such operations can follow or be followed.
+ */
 function isInLog({ sequence, settled }: PendingOperation): boolean {
   return sequence > 0 && !settled;
 }
@@ -361,8 +355,7 @@ function mayTakeEffect(pending: PendingOperation): boolean {
 
 /**
  * The common prefix of a range's keys, if the operation is the first batch of that range's delete.
- * Such a batch is a _barrier_: later writes with the prefix stay behind it (`call_order.ts`).
- * Otherwise, a retry of the batch could delete what they wrote.
+ * See `OrderedCall.barrierPrefix`.
  */
 function barrierPrefixOf(operation: Request): string | undefined {
   if (operation.type !== "delete" || operation.batch?.sinceRevision) {

@@ -1,8 +1,6 @@
 /**
  * The operations of a pipeline that wait to be sent, for the first time or again. New operations
- * wait in the pipeline's line (`line.ts`). Operations that return go ahead of that line. An
- * operation is _settled_ once its caller has a result or an error, or once it has left for another
- * pipeline.
+ * wait in the pipeline's line (`line.ts`). Operations that return go ahead of that line.
  *
  * ```text
  *   push ─▶ in line ─▶ shift

@@ -4,24 +4,8 @@
  * slot for each key on which calls take turns (`../waiting/`).
  *
  * A call gets a ticket from `take`, awaits `wait`, and does its work. It may report a success with
- * `measure`, and must end with `release` in any case. The ticket has these states:
- *
- * ```text
- *   take ─▶ waiting ──its turn──▶ served ──released, or taken over (see `wait`)──▶ ended
- *              └────────────────────released, or refused──────────────────────────────▲
- * ```
- *
- * A release serves the waiting tickets in order. For each ticket, the first matching rule decides:
- *
- * 1. If `max` slots are in use, the ticket goes on waiting.
- * 2. If the line's rule for overload refuses the call (`#refusalOf`), `wait` throws OVERLOADED.
- *    That happens only to a call with a `timeoutMs` of its own.
- * 3. If fewer than `min` slots are in use, the ticket is served.
- * 4. Otherwise, the ticket is served only if the store is fast enough to answer the calls in flight
- *    in time (`send_window.ts`). `measure` tells the line that speed.
- *
- * A served call _leads_ the line: its progress, such as an answer of the store, restarts the
- * timeouts of the waiting calls that have the client's default timeout.
+ * `measure`, and must end with `release` in any case. A served call leads the line
+ * (`Deadline.lead`).
  *
  * @module
  */
@@ -33,7 +17,16 @@ import { watchDeadline } from "./deadline_watcher.ts";
 import { Line, type LineClient, type Waiting } from "./line.ts";
 import { ATTEMPT_MS } from "./timeout.ts";
 
-/** A call's claim to a slot. Only {@linkcode Slots} changes it. @internal */
+/**
+ * A call's claim to a slot. Only {@linkcode Slots} changes it.
+ *
+ * ```text
+ *   take ─▶ waiting ──its turn──▶ served ──released, or taken over (see `wait`)──▶ ended
+ *              └────────────────────released, or refused──────────────────────────────▲
+ * ```
+ *
+ * @internal
+ */
 export interface Ticket extends Waiting {
   readonly timeout: Deadline;
   state: "waiting" | "served" | "ended";
@@ -152,6 +145,16 @@ export class Slots {
     if (this.isIdle) this.#line.rest();
   }
 
+  /**
+   * Serves the waiting tickets in order. For each ticket, the first matching rule decides:
+   *
+   * 1. If `max` slots are in use, the ticket goes on waiting.
+   * 2. If the line's rule for overload refuses the call (`#refusalOf`), `wait` throws OVERLOADED.
+   *    That happens only to a call with a `timeoutMs` of its own.
+   * 3. If fewer than `min` slots are in use, the ticket is served.
+   * 4. Otherwise, the ticket is served only if the store is fast enough to answer the calls in
+   *    flight in time (`send_window.ts`). `measure` tells the line that speed.
+   */
   #serveWaiting(): void {
     const line = this.#line;
     for (let next; (next = line.first) && line.inFlight < this.#max;) {

@@ -1,14 +1,14 @@
 /**
- * The timeout of a call, or of one step of a call. It is of one of two kinds.
+ * The timeout of a call, or of one request of a call. It is of one of two kinds.
  *
- * - A _fixed_ timeout is the `timeoutMs` that the program has passed to the call.
- * - A _patient_ timeout is the timeout of the client. It starts again whenever the store answers a
- *   call ahead (`line.ts`). Otherwise, the last calls of a large `Promise.all` would fail on a
- *   healthy cluster.
+ * - A _fixed_ timeout is the `timeoutMs` that the program has passed to the call. Its end never
+ *   moves.
+ * - A _patient_ timeout is the timeout of the client. It starts again whenever the call _moves up_:
+ *   when the store answers a call ahead of it (`line.ts`). Otherwise, the last calls of a large
+ *   `Promise.all` would fail on a healthy cluster.
  *
- * A _step_ here is one request of a call that makes several, such as a transaction (`deadline.ts`).
- * A step has the time that its whole call has left, and reports its progress to that call.
- * `WholeCall` in `../calls/arguments.ts` explains the members for that. All times are by
+ * If a call makes several requests, as a transaction does (`deadline.ts`), each has the time that
+ * its `WholeCall` has left, and reports its progress to that call. All times are by
  * `performance.now()`.
  *
  * @module
@@ -16,7 +16,7 @@
 
 import {
   type CallOptions,
-  STEP_OF,
+  WHOLE_CALL,
   type WholeCall,
 } from "../calls/arguments.ts";
 
@@ -58,7 +58,7 @@ export class Timeout implements WholeCall {
   #isAnswered = false;
 
   constructor(
-    { timeoutMs, [STEP_OF]: whole }: CallOptions,
+    { timeoutMs, [WHOLE_CALL]: whole }: CallOptions,
     client: ClientTimeout,
   ) {
     this.ms = timeoutMs ?? client.timeoutMs;
@@ -81,8 +81,9 @@ export class Timeout implements WholeCall {
 
   /**
    * The length of a fixed timeout; Infinity for a patient timeout. `send_window.ts` uses the length
-   * to limit the calls in flight, and `load_shedder.ts` to choose which calls to refuse. A step
-   * reports the length of its whole call, because the step's `ms` is only the time that was left.
+   * to limit the calls in flight, and `load_shedder.ts` to choose which calls to refuse. A request
+   * reports the length of its whole call, because the request's `ms` is only the time that was
+   * left.
    */
   get fixedMs(): number {
     if (this.isPatient) return Infinity;
@@ -91,16 +92,16 @@ export class Timeout implements WholeCall {
   }
 
   /**
-   * True once the call or one of its steps has joined a line (`line.ts`). The call's further steps
-   * may then exceed the client's limit on memory, so that new calls don't crowd them out.
+   * True once the call or one of its requests has joined a line (`line.ts`). The call's further
+   * requests may then exceed the client's limit on memory, so that new calls don't crowd them out.
    */
   get isAdmitted(): boolean {
     return this.#whole?.isAdmitted ?? this.#isAdmitted;
   }
 
   /**
-   * True once the store has answered a step. Only then would a refusal waste work of the store, so
-   * `load_shedder.ts` no longer refuses the call just to keep a line short.
+   * True once the store has answered a request. Only then would a refusal waste work of the store,
+   * so `load_shedder.ts` no longer refuses the call just to keep a line short.
    */
   get hasBegun(): boolean {
     return this.#whole?.hasBegun ?? this.#isAnswered;
@@ -131,7 +132,7 @@ export class Timeout implements WholeCall {
     this.#whole?.moveUp(atMs);
   }
 
-  /** Call when the store has answered this call or step. It sets {@linkcode hasBegun}. */
+  /** Call when the store has answered this call or request. It sets {@linkcode hasBegun}. */
   noteAnswer(): void {
     this.#isAnswered = true;
     this.#whole?.noteAnswer();
@@ -149,11 +150,11 @@ export function continued<Options extends object>(
   options: Options & CallOptions,
 ): Options {
   return options.timeoutMs === undefined
-    ? { ...options, [STEP_OF]: EARLIER_CALL }
+    ? { ...options, [WHOLE_CALL]: EARLIER_CALL }
     : options;
 }
 
-/** Makes a request count as a step of a patient call that has begun long ago. */
+/** Makes a request count as a part of a patient call that has begun long ago. */
 const EARLIER_CALL: WholeCall = {
   isPatient: true,
   fixedMs: Infinity,

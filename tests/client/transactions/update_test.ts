@@ -2,7 +2,7 @@
 
 import { assertEquals, assertMatch } from "@std/assert";
 import { delay } from "../../../base/time/timer.ts";
-import { type CallOptions, STEP_OF } from "../../../client/calls/arguments.ts";
+import { type CallOptions, WHOLE_CALL } from "../../../client/calls/arguments.ts";
 import { Requests } from "../../../client/keys/requests.ts";
 import type { Shards } from "../../../client/databases/shards.ts";
 import { update, type Updater } from "../../../client/transactions/update.ts";
@@ -42,7 +42,7 @@ function clientOf({ isBusy }: { isBusy: boolean }) {
     ) {
       await delay(ROUND_TRIP_MS);
       if (isBusy) revision++;
-      else options[STEP_OF]!.noteAnswer();
+      else options[WHOLE_CALL]!.noteAnswer();
       return compares[0].modRevision === revision
         ? { succeeded: true, revision: ++revision, results: [] }
         : { succeeded: false, results: [{ type: "get", entry: read() }] };
