@@ -16,7 +16,7 @@ import type { StoreWaits } from "./handler_run.ts";
 import { isolation } from "./isolation.ts";
 import { JobCounts } from "./job_state.ts";
 import type { HeldJob, ListenerSession } from "./listener_session.ts";
-import { claimTurn } from "./turn_budget.ts";
+import { claimStart } from "./start_budget.ts";
 
 /** The pool's part in one call of `Listen`: the stream on which a session gets its messages. */
 export interface PoolStream {
@@ -93,8 +93,8 @@ export class HandlerPool {
         // The lease may have expired, so that another listener has the message. The next renewal
         // causes another dispatch.
         if (!session.lease?.allowsStart(nowMs)) return;
-        // Handlers have blocked the event loop for long enough. `claimTurn` dispatches again later.
-        if (!claimTurn(nowMs, this.dispatch)) return;
+        // Handlers have blocked the event loop long enough. `claimStart` dispatches again later.
+        if (!claimStart(nowMs, this.dispatch)) return;
         this.start(session.waiting.shift()!, { nowMs });
       }
     }

@@ -36,7 +36,7 @@ import { closedError } from "../transport/connections.ts";
 import { isJumpPending, watchJumps } from "../transport/elapsed_time.ts";
 import { callOf, type Endpoint } from "../transport/endpoint.ts";
 import { errorOf } from "../transport/messages.ts";
-import { TURN_MS_MAX } from "./turn_budget.ts";
+import { START_BUDGET_MS } from "./start_budget.ts";
 
 /** How often the lease is renewed within the listener's `leaseTtlMs`. */
 const RENEWALS_PER_TTL = 4;
@@ -151,11 +151,11 @@ export class ListenerLease {
   }
 
   /**
-   * True if the next renewal is overdue by more than `TURN_MS_MAX`, the time after which an
+   * True if the next renewal is overdue by more than `START_BUDGET_MS`, the time after which an
    * iteration of the event loop starts no further handler. The loop then counts as blocked.
    */
   #isRenewalLate(nowMs: number): boolean {
-    return nowMs > this.#sentMs + this.#intervalMs + TURN_MS_MAX;
+    return nowMs > this.#sentMs + this.#intervalMs + START_BUDGET_MS;
   }
 
   /** Renewals don't wait for each other, so a renewal that is stuck in a node delays no other. */
@@ -234,8 +234,8 @@ export class ListenerLease {
     clearTimeout(this.#doubtTimer);
     // After the event loop was blocked, timers fire before sockets are read. The second timer gives
     // the client time to read the answers to the renewals that it has sent meanwhile.
-    this.#doubtTimer = after(atMs - TURN_MS_MAX - performance.now(), () => {
-      this.#doubtTimer = after(TURN_MS_MAX, () => this.#beginDoubt());
+    this.#doubtTimer = after(atMs - START_BUDGET_MS - performance.now(), () => {
+      this.#doubtTimer = after(START_BUDGET_MS, () => this.#beginDoubt());
     });
   }
 

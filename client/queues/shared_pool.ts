@@ -27,7 +27,7 @@ import type { HeldJob, ListenerSession } from "./listener_session.ts";
 import { divideCredits, sum } from "./credits.ts";
 import { ShardShare, SILENCE_TICKS } from "./shard_share.ts";
 import { SuspectGate } from "./suspect_gate.ts";
-import { claimTurn } from "./turn_budget.ts";
+import { claimStart } from "./start_budget.ts";
 
 /** The interval of the timer that notices calls and shards without an answer. */
 const TICK_MS = 200;
@@ -114,7 +114,7 @@ export class SharedPool extends HandlerPool {
    * 2. If `#credits` or more jobs run, only a refused job may start. Otherwise, refused jobs and
    *    new jobs alternate (`#nextLine`).
    * 3. Among the sessions with that kind of job, `#firstLine` chooses.
-   * 4. If handlers have blocked the event loop too long, `claimTurn` postpones the dispatch.
+   * 4. If handlers have blocked the event loop too long, `claimStart` postpones the dispatch.
    * 5. With `prefetch`, a new job goes back to the store if its tenant could stall too many jobs.
    * 6. The dispatch ends if the job must wait because of a suspect, which runs alone
    *    (`suspect_gate.ts`).
@@ -124,7 +124,7 @@ export class SharedPool extends HandlerPool {
     while (this.totals.running < this.concurrency) {
       const nowMs = performance.now();
       const line = this.#nextLine(nowMs);
-      if (line === undefined || !claimTurn(nowMs, this.dispatch)) return;
+      if (line === undefined || !claimStart(nowMs, this.dispatch)) return;
       const held = line[0]!;
       const { session } = held;
       if (line === session.waiting && this.#couldStallTooMany(held)) {

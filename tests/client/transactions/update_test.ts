@@ -2,7 +2,10 @@
 
 import { assertEquals, assertMatch } from "@std/assert";
 import { delay } from "../../../base/time/timer.ts";
-import { type CallOptions, WHOLE_CALL } from "../../../client/calls/arguments.ts";
+import {
+  type CallOptions,
+  WHOLE_CALL,
+} from "../../../client/calls/arguments.ts";
 import { Requests } from "../../../client/keys/requests.ts";
 import type { Shards } from "../../../client/databases/shards.ts";
 import { update, type Updater } from "../../../client/transactions/update.ts";

@@ -3,10 +3,9 @@
  * handler right after another, so a thousand handlers that compute for 20 ms each would block the
  * program for 20 seconds. No lease would be renewed in that time, and no finished job reported.
  *
- * So handlers start only within a budget of time in each _turn_, which here is one iteration of the
- * event loop. All listeners of a program share that budget, because they share the event loop. Only
- * the starts of handlers are spaced out: handlers that resume together after an `await` block as
- * one.
+ * So handlers start only within a budget of time in each iteration of the event loop. All listeners
+ * of a program share that budget, because they share the event loop. Only the starts of handlers
+ * are spaced out: handlers that resume together after an `await` block as one.
  *
  * @module
  */
@@ -14,10 +13,13 @@
 import { setTimeout } from "../../base/time/timer.ts";
 import { nextTurn } from "../transport/runtime.ts";
 
-/** After handlers have had the event loop for this time, no further handler starts in that turn. */
-export const TURN_MS_MAX = 50;
+/**
+ * After handlers have had the event loop for this time, no further handler starts in that
+ * iteration.
+ */
+export const START_BUDGET_MS = 50;
 
-/** When the first handler of this turn started, by `performance.now()`; null before that. */
+/** When the first handler of this iteration started, by `performance.now()`; null before that. */
 let firstStartMs: number | null = null;
 /** The functions to call when handlers may start again. */
 const waiters = new Set<() => void>();
@@ -26,17 +28,17 @@ const waiters = new Set<() => void>();
  * Returns true if a handler may start at `nowMs`. Otherwise, `retry` is called once the event loop
  * has run its timers, and has sent what the client had to send.
  */
-export function claimTurn(nowMs: number, retry: () => void): boolean {
+export function claimStart(nowMs: number, retry: () => void): boolean {
   if (firstStartMs === null) {
     firstStartMs = nowMs;
-    nextTurn(endTurn);
+    nextTurn(endIteration);
   }
-  if (nowMs - firstStartMs < TURN_MS_MAX) return true;
+  if (nowMs - firstStartMs < START_BUDGET_MS) return true;
   waiters.add(retry);
   return false;
 }
 
-function endTurn(): void {
+function endIteration(): void {
   if (waiters.size === 0) firstStartMs = null;
   // Overdue timers run before this timer, and the requests that they make leave before `resume`.
   else setTimeout(() => nextTurn(resume));
@@ -47,8 +49,8 @@ function resume(): void {
   const retries = [...waiters];
   waiters.clear();
   for (const retry of retries) retry();
-  // Each turn begins with another listener. Otherwise, the first listener would use up every turn
-  // for as long as it has a backlog.
+  // Each iteration begins with another listener. Otherwise, the first listener would use up every
+  // budget for as long as it has a backlog.
   const first = retries[0]!;
   if (waiters.delete(first)) waiters.add(first);
 }
