@@ -20,10 +20,10 @@ import {
 } from "../installation.ts";
 import {
   freeAddresses,
-  listed,
   READABLE_VARIABLES,
   runInForeground,
 } from "../launch/launcher.ts";
+import { permittedPaths } from "../launch/path_permission.ts";
 import { bold, dim, green, readVariable, red } from "../terminal.ts";
 import { DemoCluster } from "./cluster.ts";
 import { crash } from "./crash.ts";
@@ -76,7 +76,7 @@ export async function runDemo(
         ...READABLE_VARIABLES,
         ...manifest.permissions.demo.env,
       ]}`,
-      `--allow-write=${listed([tempDirectory()])}`,
+      `--allow-write=${permittedPaths([tempDirectory()])}`,
       ...[main, "demo", ...flagWords],
     ], { [ADDRESSES_VARIABLE]: own.join() });
   } catch (error) {

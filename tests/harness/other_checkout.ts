@@ -7,7 +7,8 @@
 
 import { existsSync } from "node:fs";
 import { pathToFileURL } from "node:url";
-import { denoFlags, listed, type NodeSpec } from "../../cli/launch/launcher.ts";
+import { denoFlags, type NodeSpec } from "../../cli/launch/launcher.ts";
+import { permittedPaths } from "../../cli/launch/path_permission.ts";
 import { NODE_V8_FLAGS } from "../../cli/launch/node_flags.ts";
 import { connect } from "../../client/client.ts";
 import { outputOf } from "./outcome.ts";
@@ -35,7 +36,7 @@ export function inCheckout(spec: NodeSpec, checkout: string): NodeSpec {
     if (flag.startsWith("--config=")) return `--config=${checkout}/deno.json`;
     if (flag.startsWith("--lock=")) return `--lock=${checkout}/deno.lock`;
     if (flag.startsWith("--allow-read=")) {
-      return `${flag},${listed([checkout])}`;
+      return `${flag},${permittedPaths([checkout])}`;
     }
     return flag.replace(NODE_V8_FLAGS, () => readV8Flags(checkout));
   });

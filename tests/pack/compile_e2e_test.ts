@@ -6,11 +6,8 @@ import { relative } from "node:path";
 import { readConfig } from "../../base/config.ts";
 import { EXIT } from "../../cli/exit.ts";
 import { quoteForShell } from "../../cli/launch/exec.ts";
-import {
-  listed,
-  nodeFlags,
-  READABLE_VARIABLES,
-} from "../../cli/launch/launcher.ts";
+import { nodeFlags, READABLE_VARIABLES } from "../../cli/launch/launcher.ts";
+import { permittedPaths } from "../../cli/launch/path_permission.ts";
 import { NODE_V8_FLAGS } from "../../cli/launch/node_flags.ts";
 import {
   installedProgram,
@@ -98,7 +95,7 @@ function builtInto(binary: string): BuiltIn {
     .flatMap(([name, list]) => {
       const flag = `--${name.replace("_", "-")}`;
       if (list === null) return [];
-      return list.length === 0 ? [flag] : [`${flag}=${listed(list)}`];
+      return list.length === 0 ? [flag] : [`${flag}=${permittedPaths(list)}`];
     });
   return { main: json.entrypoint_key, args: json.argv, flags: flags.sort() };
 }

@@ -21,8 +21,16 @@ import {
   nodeFlags,
   NodeProcess,
   READABLE_VARIABLES,
+  Subprocess,
 } from "../../../cli/launch/launcher.ts";
-import { type Need, needs, tempDir } from "../../harness/needs.ts";
+import {
+  CLUSTER_NEEDS,
+  type Need,
+  needs,
+  ROOT,
+  tempDir,
+} from "../../harness/needs.ts";
+import { freeAddresses } from "../../harness/ports.ts";
 
 const LAUNCH_NEEDS: readonly Need[] = ["read", "write", "run"];
 
@@ -77,7 +85,7 @@ function launchTest(
     await using node = new NodeProcess({
       config: parseConfig(CONFIG, path),
       id: "node1",
-      dataDir: `${dir.path}/data, of node1`,
+      dataDir: `${dir.path}/data of node1`,
       program: `${dir.path}/stub.js`,
     });
     await fn(node);
@@ -95,9 +103,35 @@ needs(LAUNCH_NEEDS, "launch: permissions follow a symbolic link", async () => {
   assert(flags.includes(`--allow-write=${real}/a/b`), flags.join(" "));
 });
 
+needs(
+  CLUSTER_NEEDS,
+  "launch: a project's folder may have a comma",
+  async () => {
+    await using dir = await tempDir();
+    const cwd = `${dir.path}/Acme, Inc`;
+    Deno.mkdirSync(cwd);
+    const [address] = freeAddresses(1);
+    const start = (data: string) =>
+      new Subprocess(Deno.execPath(), {
+        args: [
+          ...["run", "-q", "-P=launch", `--config=${ROOT}deno.json`],
+          ...[`${ROOT}cli/launcher_main.ts`, "node", "--id", "node1"],
+          ...["--nodes", `node1=${address}`, "--data", data],
+        ],
+        cwd,
+      });
+    await using refused = start("a,b");
+    await refused.exited;
+    assertStringIncludes(refused.output, "a,b, because of its comma");
+    await using node = start("data");
+    await node.waitForLine("node1 ready");
+    await node.stop();
+  },
+);
+
 needs(["run"], "launch: a node gets five permissions, each scoped", () => {
   const config = parseConfig(CONFIG, "c.json");
-  const flags = nodeFlags({ config, id: "node1", dataDir: "a,b" });
+  const flags = nodeFlags({ config, id: "node1", dataDir: "a b" });
   assertEquals(flags.map((flag) => flag.split("=")[0]), [
     "--allow-net",
     "--allow-read",
@@ -108,9 +142,9 @@ needs(["run"], "launch: a node gets five permissions, each scoped", () => {
   assertMatch(flags[0] ?? "", /^--allow-net=(127\.[\d./]+:500\d\d,?)+$/);
   assertMatch(
     flags[1] ?? "",
-    /^--allow-read=(\/.*)\/a,,b,\1\/certs\/node1,\1\/c\.json,/,
+    /^--allow-read=(\/.*)\/a b,\1\/certs\/node1,\1\/c\.json,/,
   );
-  assertMatch(flags[2] ?? "", /^--allow-write=\/.*\/a,,b$/);
+  assertMatch(flags[2] ?? "", /^--allow-write=\/.*\/a b$/);
   assertEquals(
     flags[3],
     `--allow-env=${READABLE_VARIABLES.join(",")},DKV_PARENT_PID`,
