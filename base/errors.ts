@@ -104,7 +104,7 @@ export class DkvError extends Error {
   declare readonly deleted?: number;
   /**
    * With `deleted`: the moments between which `History.revert` brings the keys back. `until` is
-   * absent if one more batch may have been applied, so that the revert reaches up to now.
+   * absent if one more batch may have been applied, so pass `deletedOnly`, which needs no end.
    */
   declare readonly period?: {
     readonly since: number | Date;

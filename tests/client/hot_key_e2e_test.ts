@@ -387,7 +387,7 @@ clientSteps(
       const change = async (key: string) => {
         if (seen.has(key)) {
           await delay(endMs - 100 - performance.now());
-        } else await kv.put(key, "1");
+        } else await kv.outsideTransaction(() => kv.put(key, "1"));
         seen.add(key);
         return "2";
       };

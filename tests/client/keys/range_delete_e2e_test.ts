@@ -264,7 +264,7 @@ async function stopsInBatch(kv: Client): Promise<void> {
     () => kv.deleteRange(ANN, { signal: stop.signal }),
     DkvError,
   );
-  await new History(kv).revert({ ...ANN, ...period! });
+  await new History(kv).revert({ ...ANN, ...period!, deletedOnly: true });
   assertEquals(await kv.count(ANN), KEYS);
 }
 

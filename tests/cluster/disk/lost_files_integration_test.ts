@@ -1,11 +1,11 @@
 /** A running node whose files lose their names. */
 
 import { assertEquals } from "@std/assert";
-import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
+import { clusterTest, eventually } from "../../harness/cluster.ts";
 
 clusterTest(
   "lost files: the node stops, and has all its writes once the files are back",
-  ONE_NODE,
+  { nodes: 1 },
   async (cluster) => {
     {
       await using kv = await cluster.connectTo("node1");
