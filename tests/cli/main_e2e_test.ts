@@ -36,7 +36,7 @@ const WRONG_USAGE: Readonly<Record<string, RegExp>> = {
   "get key --timeout=5": /--timeout takes a time with a unit, .* not 5\. See/,
   "lease grant 60": /lease grant takes a time with a unit, .* not 60/,
   "incr n --by -3": /incr has no option --by; .* dkv incr KEY -- -3\. See/,
-  "del key --prefix p": /del takes KEY, --prefix/,
+  "del key --prefix p/": /del takes KEY, --prefix/,
   "del --prefix ''": /--prefix takes a value/,
   "watch a b": /watch takes KEY/,
   "txn --then grab": /unknown operation grab; use put, get/,

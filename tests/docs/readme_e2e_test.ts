@@ -54,7 +54,11 @@ needs(
     // If any data had survived, the tutorial's program would find its seat taken.
     await followInstallation(project);
 
-    await runIn(project.path, "npm install zod; npm pkg set type=module");
+    // The shop's own test imports modules of Node, whose types Deno checks.
+    await runIn(
+      project.path,
+      "npm install zod @types/node; npm pkg set type=module",
+    );
     const clone = await cloneWithShop(project.path);
     await runIn(clone, "npm install; node shop.test.js; deno test --allow-all");
   },
