@@ -62,8 +62,10 @@ directoryTest(
   (root) =>
     assertDurable(root, () => {
       makeDirectory(`${root}/a/b`);
-      return replaceFile(`${root}/a/b/c`, (file) =>
-        writeAll(file, Uint8Array.of(65)));
+      return replaceFile(
+        `${root}/a/b/c`,
+        (file) => writeAll(file, Uint8Array.of(65)),
+      );
     }),
 );
 
