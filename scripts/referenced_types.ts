@@ -7,6 +7,7 @@
  */
 
 export type { ERROR_TABLE } from "../base/error_table.ts";
+export type { TemporalTime } from "../client/calls/time.ts";
 export type { WriteResult } from "../client/collections/conditional_writes.ts";
 export type {
   AmountAt,
@@ -100,6 +101,7 @@ export type {
 export type { OccurrenceOptions } from "../client/queues/queue.ts";
 export type { ResultTypes } from "../client/queues/result_types.ts";
 export type { Holding } from "../client/recipes/candidate.ts";
+export type { PermissionOptions } from "../client/users.ts";
 export type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 export type {
   Copy,
@@ -109,4 +111,3 @@ export type {
   StatusResponse,
   ZoneLoss,
 } from "../proto/generated/kvstore_client.ts";
-export type { TemporalTime } from "../client/calls/time.ts";
