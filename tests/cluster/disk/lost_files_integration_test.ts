@@ -17,6 +17,8 @@ clusterTest(
     await eventually("the node stops", () => cluster.running().length === 0);
     await cluster.logLine("node1", "was deleted, moved or replaced");
 
+    // Until it has noticed, the node may create files in the empty directory.
+    Deno.removeSync(directory, { recursive: true });
     Deno.renameSync(cluster.path("away"), directory);
     await cluster.restart("node1");
     await using kv = await cluster.connectTo("node1");
