@@ -163,7 +163,7 @@ function checkedRecord<Name, Content>(
   return record as [Name, Content, Expiry?];
 }
 
-/** The writes of one call, and what is known about their effects. */
+/** The writes of one call, and their outcomes so far. */
 class Load {
   readonly #requests: Requests;
   readonly #batches: PutBatches<Put>;

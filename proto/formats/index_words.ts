@@ -34,7 +34,7 @@ export const ENTRY_WORD_LENGTH = 32;
 /** The value of `words_version` in messages, for the rules of `words.ts`. */
 export const WORDS_VERSION = 17;
 
-/** False if a message stands for the rules of `words_of_16.ts`. */
+/** False if a message uses the rules of `words_of_16.ts`. */
 export function hasNewWords(
   { wordsVersion = 0 }: { readonly wordsVersion?: number | undefined },
 ): boolean {

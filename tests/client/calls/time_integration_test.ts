@@ -1,4 +1,4 @@
-/** Temporal's exact times stand for dates. */
+/** The client takes Temporal's exact times wherever it takes a date. */
 
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";

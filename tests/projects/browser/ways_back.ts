@@ -112,7 +112,7 @@ export const WAYS_BACK: Scenarios = {
   async "way back: a cancelled delete of a query, and a later delete"(
     { kv, tab },
   ) {
-    // An index may have a prefix that is no folder.
+    // The prefix of an index may lack a separator.
     const prefix = "lead";
     const index = await queryOld({ kv, tab }, prefix);
     const release = await beginQueryDelete(tab);
