@@ -12,7 +12,10 @@ import { performance } from "../../base/time/timer.ts";
 import type { SnapshotResult } from "../operations/transact.ts";
 import type { Measured } from "./read.ts";
 
-/** Beyond this size, an answer serves only the runs that are already waiting for it. */
+/**
+ * The limit for all answers of one snapshot. An answer that doesn't fit serves only the runs that
+ * are already waiting for it.
+ */
 const SNAPSHOT_BYTES_MAX = 8 * 1024 * 1024;
 
 /** The times are by `performance.now()`. @internal */
