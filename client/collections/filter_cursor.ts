@@ -22,7 +22,13 @@ import { cursorOf } from "../operations/index_query.ts";
  */
 const SEPARATOR = ".";
 
-/** The cursors of one filter. The checksum in them only detects mistakes. @internal */
+/**
+ * The cursors of one filter. The checksum in them only detects mistakes. It covers only `where`,
+ * because a position in an index has a checksum of its own, for the query and the search
+ * (`proto/formats/index_selection.ts`).
+ *
+ * @internal
+ */
 export class FilterCursors {
   readonly #head: string;
 

@@ -81,8 +81,9 @@ export type IndexCountOptions<
  * index has, the calls throw INDEX_STALE with that record's `key`: call `migrate()`. In a
  * collection for all tenants, only that record's tenant is refused. To find such records, the
  * first query or write waits for a check, unless `ready()` has made it. The check reads each record
- * of an older version once for the whole cluster, and in each process, one record for each
- * combination of missing indexed fields.
+ * of an older version once for the whole cluster, and in each process, the records that lack
+ * an indexed field. If a schema of Zod 4 or Valibot shows that nothing fills the missing fields,
+ * one record for each combination of them is enough.
  *
  * In a transaction, a query counts as one read, but the commit checks each entry that it has read,
  * also the entries that an `offset` skips, and the shard's other writes wait meanwhile. The last

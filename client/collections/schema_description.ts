@@ -11,7 +11,12 @@ import { unchecked } from "./schema.ts";
 import type { StandardSchema } from "./standard_schema.ts";
 import { type LibraryPart, type Part, partOf, rootOf } from "./schema_parts.ts";
 
-/** What a schema does at one path. Each value is also the reason for the slow way. @internal */
+/**
+ * What a schema does at one path. If the client must read the records itself, the values also name
+ * the reason, for the report of a slow query.
+ *
+ * @internal
+ */
 export interface PathDescription {
   /**
    * - `"shown"`: the read of each valid record shows what the record stores there.

@@ -1,8 +1,8 @@
 /**
  * How the value that an update or a migration returns removes a field: only with `undefined`.
  *
- * A value that just lacks a stored field has two readings: other databases keep such a field, and a
- * put removes it. So this module refuses that value.
+ * A value that just lacks a stored top-level field has two readings: other databases keep such a
+ * field, and a put removes it. So this module refuses that value.
  *
  * A field with a default can't be removed, because the schema would fill it again. TypeScript
  * accepts `{ ...old, status: body.status }` for such a field, so a request without a status would
@@ -26,7 +26,8 @@ import type { OldVersions } from "./unknown_fields.ts";
 
 /**
  * Refuses a `value` that lacks a stored top-level field. `unknown_fields.ts` decides about the
- * fields that the schema of a valid record doesn't know.
+ * fields that the schema of a valid record doesn't know. A nested object may lack known fields,
+ * because it replaces the stored object.
  *
  * @throws {InvalidValueError}
  * @internal
