@@ -16,7 +16,7 @@ import { lookUpAll, WrittenKeys } from "./written_keys.ts";
 
 /** The writes of a run. Each function takes the name of a key. */
 interface Writes {
-  /** The name of the key for each of the run's writes so far, in their order. */
+  /** See `PendingWrites.log`. It also has the keys of increments and of dropped writes. */
   readonly log: readonly string[];
   /** True if the run has put or deleted the key. */
   has(name: string): boolean;

@@ -49,7 +49,10 @@ export class PendingWrites {
    * counts and queries need the changes sorted, so `byName` and each queried index follow this log.
    */
   readonly log: string[] = [];
-  /** Where `log` has the first write of each key. A query ignores the writes after its start. */
+  /**
+   * Where `log` has the first put or delete of each key. With this, a query ignores the writes that
+   * the function makes after the query has begun.
+   */
   readonly replacedAt: Map<string, number> = new Map();
   readonly byName: WrittenKeys<KeyChange> = new WrittenKeys(
     this.log,

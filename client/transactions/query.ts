@@ -73,8 +73,9 @@ export function* matchesAmong(
 }
 
 /**
- * The matches that have the words of a search. `select` is called at the first of them, when the
- * search has learned its rules for words.
+ * The matches that have the words of a search. `select` is only called when the caller takes the
+ * first match. By then, the store's first response has told which rules for words the index has
+ * (`Searched.hasOldWords`).
  *
  * @internal
  */

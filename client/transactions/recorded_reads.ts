@@ -50,7 +50,7 @@ export interface RunReads {
   readonly revision: number;
   /** The names of the keys that gets have read. */
   readonly keys: readonly string[];
-  /** The part of each list that the function has seen. */
+  /** As `RecordedReads.ranges`: the lists, and the scans without an index. */
   readonly listed: readonly Seen<Span>[];
   /** The range of each count of keys. */
   readonly counted: readonly Span[];
@@ -68,15 +68,18 @@ export class RecordedReads {
    * The commit compares them separately, because renewing a TTL doesn't change `modRevision`.
    */
   readonly ttls: Map<string, LeaseOrDeadline> = new Map();
-  /** The part that the function has seen of each list, and of each scan without an index. */
+  /**
+   * The part of each list that the function has seen, and the part of each scan without an index
+   * that the nodes have passed.
+   */
   readonly ranges: Seen<Span & { count: number }>[] = [];
-  /** The part that the function has seen of each query, and of each scan or count of an index. */
+  /** Like `ranges`, for each query and each scan of an index. A count has its whole range here. */
   readonly queried: Seen<QueriedRange>[] = [];
   /** The range of each count of keys. It causes no check: `KeyCounts.seen` has the numbers. */
   readonly counted: Span[] = [];
-  /** The whole range of each list, count and queried collection, only for `describeConflict`. */
+  /** The whole range of each list, count, scan and queried index, only for `describeConflict`. */
   readonly requested: Span[] = [];
-  /** Of the entries in lists and queries, the entry that was changed last. */
+  /** Of the entries in lists, queries and scans, the entry that was changed last. */
   #newestListed: Entry | undefined;
 
   noteListed(entry: Entry): void {

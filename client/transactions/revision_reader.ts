@@ -79,7 +79,10 @@ export class RevisionReader {
   readonly #observe: Observe;
   /** The request with which `#pin` chooses the revision; null until the run needs the store. */
   #pinning: Promise<unknown> | null = null;
-  /** Set if that revision has expired keys, which all reads of the run must leave out. */
+  /**
+   * Set if that revision may have expired keys that aren't deleted yet. All reads of the run must
+   * leave out the keys whose TTL had ended by this Unix time.
+   */
   #hiddenUntilMs: number | undefined;
 
   constructor(
@@ -296,6 +299,9 @@ export class RevisionReader {
    * Chooses the revision of all reads, once for each run. The same request runs `read`, whose
    * result is returned. Later calls only wait for the revision, and return undefined. Lists, counts
    * and scans pass a list of one key as `read`, and ignore its result.
+   *
+   * This doesn't keep the revision from being compacted. Only a long list or scan takes a hold
+   * (`keys/history_hold.ts`).
    */
   async #pin(read: Operation) {
     if (this.#pinning !== null) return void await this.#pinning;
