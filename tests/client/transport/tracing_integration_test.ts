@@ -119,6 +119,8 @@ async function checkNesting(kv: Client, { exporter }: Tracing): Promise<void> {
     async () => {
       for await (const _ of users.list()) return await kv.get("in the loop");
     },
+    () => users.deleteMany(["eve"]),
+    () => users.deleteRange({ prefix: "guest/" }),
   ];
   exporter.reset();
   const roots = await Promise.all(
@@ -147,6 +149,8 @@ async function checkNesting(kv: Client, { exporter }: Tracing): Promise<void> {
     ["collection.update > get", "collection.update > transact"],
     ["collection.by.get > query"],
     ["collection.list > list", "get"],
+    ["collection.deleteMany > transact"],
+    ["collection.deleteRange > delete"],
   ]);
 }
 
