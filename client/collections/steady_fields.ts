@@ -19,7 +19,7 @@ import { isBytes, isDate } from "../../base/realms.ts";
 import { wallClockMs } from "../../base/time/timer.ts";
 import { MAX_DEPTH, type Path } from "../../proto/formats/extended_json.ts";
 import { type Container, isContainer } from "../../proto/formats/json_text.ts";
-import { idOf } from "./difference.ts";
+import { fieldIdOf } from "./difference.ts";
 
 /**
  * The most fields remembered for a schema, because each key of a dictionary counts as a field.
@@ -60,11 +60,6 @@ export class SteadyFields {
     this.#schemas.set(schema, fields);
     if (fields.size < FIELDS_MAX) fields.set(fieldIdOf(path), isSteady);
   }
-}
-
-/** All elements of an array have the same schema, so their positions don't matter. */
-function fieldIdOf(path: Path): string {
-  return idOf(path.map((step) => typeof step === "number" ? 0 : step));
 }
 
 /**
