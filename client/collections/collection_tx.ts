@@ -193,7 +193,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
   deleteMany(keys: readonly string[]): Promise<void> {
     const tx = this.#tx;
     const deleteAll = async () => {
-      tx.checkUsable(keys);
+      tx.checkWritable(keys);
       checkOneArgument("deleteMany", arguments.length);
       await Promise.all(
         keys.map((key) => tx.inOrder(key, () => tx.delete(key))),

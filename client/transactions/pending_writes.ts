@@ -164,15 +164,20 @@ export class PendingWrites {
 /** Takes the due changes from the end of the array, and yields their entries. @internal */
 export function* takeChanges(
   changes: KeyChange[],
-  { isDue, stored = null }: {
+  { isDue, stored = null, keysOnly }: {
     isDue: (name: string) => boolean;
     stored?: Write;
+    /** True if the entries have no values, and so `stored` has none either. */
+    keysOnly: boolean | undefined;
   },
 ): Generator<Entry> {
   while (changes.length > 0 && isDue(changes.at(-1)!.position)) {
     const { position, write, increment } = changes.pop()!;
-    const put = increment?.applyTo(stored) ?? write;
-    if (put) yield entryOf(position, put);
+    if (write === null) continue;
+    if (keysOnly) {
+      const expiry = write?.expiry ?? increment!.expiryAfter(stored?.expiry);
+      yield entryOf(position, { value: "", expiry });
+    } else yield entryOf(position, write ?? increment!.applyTo(stored));
   }
 }
 

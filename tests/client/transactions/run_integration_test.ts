@@ -1,11 +1,17 @@
 /** A transaction conflicts with, and waits for, only the writes that would change its answers. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import * as fc from "fast-check";
 import { type Client, type Tx, unchecked } from "../../../client/client.ts";
 import { eventually } from "../../harness/cluster.ts";
 import "../../harness/seed.ts";
-import { clientSteps, inEachKind, rejectsWith } from "../helpers.ts";
+import {
+  clientSteps,
+  create,
+  inEachKind,
+  keysOf,
+  rejectsWith,
+} from "../helpers.ts";
 
 type Note = { id?: string; tags?: number[] };
 
@@ -166,6 +172,77 @@ clientSteps("runs of transactions", {
       assertEquals(seen, [5, 4, 4, 2]);
     },
   ),
+
+  "a list with keysOnly shows own writes without their values": async (kv) => {
+    await using lease = await kv.lease({ ttlMs: 60_000 });
+    await kv.put("b", "700", { lease: lease.id });
+    await kv.put("c", "stored");
+    await kv.put("d", "deleted");
+    await kv.transaction(async (tx) => {
+      tx.put("a", "new", { lease: lease.id });
+      tx.increment("b", { by: 3 });
+      tx.delete("d");
+      tx.increment("e");
+      const list = (options: { keysOnly?: boolean; reverse?: boolean }) =>
+        Array.fromAsync(
+          tx.list(options),
+          (entry) => [entry.key, entry.text(), entry.lease],
+        );
+      const full = [
+        ["a", "new", lease.id],
+        ["b", "703", lease.id],
+        ["c", "stored", 0n],
+        ["e", "1", 0n],
+      ];
+      const empty = full.map((row) => row.with(1, ""));
+      assertEquals(await list({ keysOnly: true }), empty);
+      assertEquals(
+        await list({ keysOnly: true, reverse: true }),
+        empty.toReversed(),
+      );
+      assertEquals(await list({}), full);
+    });
+  },
+
+  "a deleteMany that refuses a tenant's key deletes none of its keys": async (
+    kv,
+  ) => {
+    kv.tenants.collection("note/");
+    await kv.put("plain", "1");
+    const keys = ["plain", "acme/x"];
+    for (const refuse of [
+      (tx: Tx) => assertThrows(() => tx.deleteMany(keys), TypeError, "acme/"),
+      (tx: Tx) =>
+        assertRejects(
+          () => kv.collection("").in(tx).deleteMany(keys),
+          TypeError,
+          "acme/",
+        ),
+    ]) {
+      await kv.transaction<unknown>(refuse);
+      assertEquals(await keysOf(kv, ""), ["plain"]);
+    }
+  },
+
+  "a first call that is refused doesn't choose the shard key": async (
+    kv,
+    cluster,
+  ) => {
+    await using sharded = await create(cluster, "two", { shards: 2 });
+    await sharded.transaction(async (tx) => {
+      await rejectsWith("CROSS_SHARD", tx.count());
+      tx.put("ann/a", "");
+      assertEquals(await tx.count({ prefix: "ann/" }), 1);
+      await rejectsWith("CROSS_SHARD", tx.get("bob/a"));
+    });
+    assertEquals(await keysOf(sharded, ""), ["ann/a"]);
+    const notes = kv.tenants.collection("note/");
+    await kv.tenants.of("acme").transaction(async (tx) => {
+      await rejectsWith("CROSS_SHARD", notes.of("globex").in(tx).get("a"));
+      tx.put("a", "");
+    });
+    assertEquals(await keysOf(kv, ""), ["acme/a"]);
+  },
 
   "a first read that fails doesn't fail the other reads": inEachKind(
     async (kv) => {
