@@ -1,6 +1,6 @@
 /**
  * Finds the answers for one run, with as few requests as possible. At its first read, the run gets
- * a snapshot (`pin`). Each answer then comes from the first of these sources that has it:
+ * a snapshot. Each answer then comes from the first of these sources that has it:
  *
  * 1. The snapshot, if any view has made an equal read there.
  * 2. The kept answers of the view's last run.
@@ -15,7 +15,7 @@ import { rangeOfSpan, spanOfKey } from "../calls/span.ts";
 import type { Requests } from "../keys/requests.ts";
 import type { Operation } from "../operations/operation.ts";
 import type { SnapshotResult } from "../operations/transact.ts";
-import type { OwnPin } from "../transactions/shared_reader.ts";
+import type { OwnChoice } from "../transactions/shared_reader.ts";
 import {
   type KeptAnswer,
   type KeptAnswers,
@@ -66,12 +66,12 @@ export class AnswerFinder {
 
   #snapshot: SharedSnapshot | undefined;
   #leaveSnapshots: (() => void) | undefined;
-  /** A read that the function hasn't awaited can pin after the run's end. */
+  /** A read that the function hasn't awaited can get a snapshot after the run's end. */
   #hasEnded = false;
-  /** True if the run has pinned by itself, and so must see all writes from before its start. */
+  /** True if the run has asked the store for its revision, and so must see all earlier writes. */
   #isCurrent = false;
-  /** The answer that came with the run's own pin. The snapshot may have an older one, or none. */
-  #pinAnswer: (Measured<unknown> & { readonly id: string }) | undefined;
+  /** The answer that came with the run's revision. The snapshot may have an older one, or none. */
+  #choiceAnswer: (Measured<unknown> & { readonly id: string }) | undefined;
   /** The result of `reaches` for the snapshot's revision. */
   #hasReached: Promise<boolean> | undefined;
 
@@ -95,7 +95,7 @@ export class AnswerFinder {
 
   /** The revision of all answers; 0 until the run has a snapshot. */
   get revision(): number {
-    return this.#snapshot?.pinned.storeRevision ?? 0;
+    return this.#snapshot?.chosen.storeRevision ?? 0;
   }
 
   get answers(): RunAnswers {
@@ -119,26 +119,31 @@ export class AnswerFinder {
     this.#hasEnded = true;
   }
 
-  /** Joins a snapshot that isn't below the floor, or else pins a new one. Call once. */
-  async pin(read: Operation, own: OwnPin): Promise<SnapshotResult> {
+  /** Joins a snapshot that isn't below the floor, or else opens a new one. Call once. */
+  async chooseRevision(
+    read: Operation,
+    own: OwnChoice,
+  ): Promise<SnapshotResult> {
     const { snapshots, floor } = this.#options;
     const hash = this.hash = this.#requests.shards.hashOf(own.first)!;
     const { shared, leave } = snapshots.enter(hash);
     if (this.#hasEnded) leave();
     else this.#leaveSnapshots = leave;
-    const pin = () => this.#pinItself(read, { ...own, shared });
+    const choose = () => this.#chooseItself(read, { ...own, shared });
     this.#snapshot =
-      await (floor?.hash === hash ? shared.join(floor.revision, pin) : pin());
-    return this.#snapshot.pinned;
+      await (floor?.hash === hash
+        ? shared.join(floor.revision, choose)
+        : choose());
+    return this.#snapshot.chosen;
   }
 
   /**
    * Asks the store for the current revision, in one request with `read`. If the view has kept an
    * answer to that read, which may still be right, a cheap probe replaces the read.
    */
-  #pinItself(
+  #chooseItself(
     read: Operation,
-    { first, send, shared }: OwnPin & { shared: SharedShardKey },
+    { first, send, shared }: OwnChoice & { shared: SharedShardKey },
   ): Promise<SharedSnapshot> {
     this.#isCurrent = true;
     const id = read.type === "get"
@@ -149,13 +154,16 @@ export class AnswerFinder {
     // They must not wait if the request is itself held up behind an earlier write of its key, which
     // has taken a turn (`waiting/turns.ts`).
     const isDelayed = this.#requests.shards.turns.isTaken([first]);
-    const opened = send(isKept ? probeOf(first) : read).then((pinned) => {
-      const snapshot = shared.open(pinned), [result] = pinned.results;
+    const opened = send(isKept ? probeOf(first) : read).then((chosen) => {
+      const snapshot = shared.open(chosen), [result] = chosen.results;
       const measured = result?.type === "get"
         ? measureGet(result.entry)
         : result?.type === "query" && measurePage(result);
       if (id && measured) {
-        const own = this.#pinAnswer = { ...withId<unknown>(measured, id), id };
+        const own = this.#choiceAnswer = {
+          ...withId<unknown>(measured, id),
+          id,
+        };
         snapshot.answer(id, () => Promise.resolve(own));
       }
       return snapshot;
@@ -164,12 +172,12 @@ export class AnswerFinder {
     return opened;
   }
 
-  /** Call after {@linkcode pin}. Other runs may get the same object. */
+  /** Call after {@linkcode chooseRevision}. Other runs may get the same object. */
   async answer<Answer>(read: Read<Answer>): Promise<Answer> {
     const { id } = read, { revision } = this, snapshot = this.#snapshot!;
     // Such a snapshot leaves out expired keys, of which no watch tells before their delete. So the
     // run neither uses kept answers, nor keeps its own.
-    const hidesKeys = snapshot.pinned.hiddenUntilMs !== undefined;
+    const hidesKeys = snapshot.chosen.hiddenUntilMs !== undefined;
     this.#unkeptReads++;
     if (!hidesKeys && !snapshot.has(id) && this.#options.kept?.get(id)) {
       const kept = await this.#stillKept(id);
@@ -195,7 +203,9 @@ export class AnswerFinder {
 
   /** Takes the answer to an equal read from the snapshot, or else sends the read. */
   async #share<Answer>({ id, send }: Read<Answer>): Promise<Measured<Answer>> {
-    if (this.#pinAnswer?.id === id) return this.#pinAnswer as Measured<Answer>;
+    if (this.#choiceAnswer?.id === id) {
+      return this.#choiceAnswer as Measured<Answer>;
+    }
     let isOwn = false;
     const sendOwn = async () => (isOwn = true, withId(await send(), id));
     const shared = await this.#snapshot!.answer(id, sendOwn);

@@ -1,9 +1,9 @@
 /**
  * Lets the live views of a client share their reads.
  *
- * A _snapshot_ is one state of the store, with the answers that runs have got there. To _pin_ is to
- * let the store choose that state: its current revision. A run either pins a snapshot, or joins one
- * that another run has pinned. If a write outdates many views, their equal reads are sent once.
+ * A _snapshot_ is one state of the store, with the answers that runs have got there. A run either
+ * opens a snapshot at the store's current revision, or joins one that another run has opened. If a
+ * write outdates many views, their equal reads are sent once.
  *
  * @module
  */
@@ -27,13 +27,13 @@ export interface Shared<Answer> extends Measured<Answer> {
 /** @internal */
 export class SharedSnapshot {
   /** The response that has chosen the revision, without its `results`. */
-  readonly pinned: SnapshotResult;
+  readonly chosen: SnapshotResult;
   /** By the id of the read. Null after an error. */
   readonly #answers = new Map<string, Promise<Shared<unknown> | null>>();
   #bytes = 0;
 
-  constructor(pinned: SnapshotResult) {
-    this.pinned = { ...pinned, results: [] };
+  constructor(chosen: SnapshotResult) {
+    this.chosen = { ...chosen, results: [] };
   }
 
   /** True if the answer to a read is known, or on its way. */
@@ -70,40 +70,40 @@ export class SharedShardKey {
   users = 0;
   #newest: SharedSnapshot | undefined;
   /** A request that is choosing a revision. It never rejects. */
-  #pinning: Promise<unknown> | undefined;
+  #choosing: Promise<unknown> | undefined;
 
   /**
    * A snapshot with at least this revision. If there is none, and no request is expected to open
-   * one, it calls `pin`, which asks the store for the current revision.
+   * one, it calls `choose`, which asks the store for the current revision.
    */
   async join(
     revision: number,
-    pin: () => Promise<SharedSnapshot>,
+    choose: () => Promise<SharedSnapshot>,
   ): Promise<SharedSnapshot> {
     while (true) {
       const newest = this.#newest;
-      if (newest && newest.pinned.storeRevision >= revision) return newest;
-      if (this.#pinning === undefined) return await pin();
-      await this.#pinning;
+      if (newest && newest.chosen.storeRevision >= revision) return newest;
+      if (this.#choosing === undefined) return await choose();
+      await this.#choosing;
     }
   }
 
   /** Makes other views wait for a request that will {@linkcode open} a snapshot. */
   expect(opened: Promise<SharedSnapshot>): void {
     const end = () => {
-      if (this.#pinning === pinning) this.#pinning = undefined;
+      if (this.#choosing === choosing) this.#choosing = undefined;
     };
-    const pinning = this.#pinning = opened.then(end, end);
+    const choosing = this.#choosing = opened.then(end, end);
   }
 
   /** The snapshot of a state that a request has just chosen. */
-  open(pinned: SnapshotResult): SharedSnapshot {
-    const before = this.#newest?.pinned;
+  open(chosen: SnapshotResult): SharedSnapshot {
+    const before = this.#newest?.chosen;
     // Keys can expire without a new revision. Reads leave out the keys that have expired by
     // `hiddenUntilMs`, so two states with different times can have different answers.
-    const isSame = before?.storeRevision === pinned.storeRevision &&
-      before.hiddenUntilMs === pinned.hiddenUntilMs;
-    return isSame ? this.#newest! : this.#newest = new SharedSnapshot(pinned);
+    const isSame = before?.storeRevision === chosen.storeRevision &&
+      before.hiddenUntilMs === chosen.hiddenUntilMs;
+    return isSame ? this.#newest! : this.#newest = new SharedSnapshot(chosen);
   }
 }
 

@@ -59,7 +59,7 @@ export interface RunReads {
 
 /** @internal */
 export class RecordedReads {
-  /** The revision of all reads; 0 until the run has pinned it. */
+  /** The revision of all reads; 0 until the run has chosen it. */
   revision = 0;
   /** The `modRevision` of each key that was read, by the name of the key. */
   readonly keys: Map<string, number> = new Map();

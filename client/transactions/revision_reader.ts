@@ -1,7 +1,7 @@
 /**
  * Reads the store for a run, without the run's own writes, and records each read for the commit.
- * The first read that needs the store _pins_ the run's revision: it lets the store choose the
- * revision at which the run makes all its reads. The store keeps no state for that.
+ * The first read that needs the store lets the store choose the revision at which the run makes all
+ * its reads. The store keeps no state for that.
  *
  * @module
  */
@@ -77,8 +77,8 @@ export class RevisionReader {
   readonly #run: ReadingRun;
   readonly #recorded: RecordedReads;
   readonly #observe: Observe;
-  /** The request with which `#pin` chooses the revision; null until the run needs the store. */
-  #pinning: Promise<unknown> | null = null;
+  /** The request that chooses the revision; null until the run needs the store. */
+  #choosing: Promise<unknown> | null = null;
   /**
    * Set if that revision may have expired keys that aren't deleted yet. All reads of the run must
    * leave out the keys whose TTL had ended by this Unix time.
@@ -98,10 +98,10 @@ export class RevisionReader {
   async get(key: Key, name: string): Promise<Entry | null> {
     let entry = this.cached.get(name);
     if (entry === undefined) {
-      const result = await this.#pin({ type: "get", key });
+      const result = await this.#chooseRevision({ type: "get", key });
       entry = result?.type === "get"
         ? result.entry
-        : await this.#readPinned((at) => this.#source.get(key, at));
+        : await this.#readAtRevision((at) => this.#source.get(key, at));
       this.#cache(name, entry);
     }
     this.#recorded.keys.set(name, entry?.modRevision ?? 0);
@@ -113,7 +113,7 @@ export class RevisionReader {
    * consumed, so that part grows with each entry.
    */
   async *list(range: Range, options: Listing): AsyncGenerator<Entry> {
-    await this.#pin({
+    await this.#chooseRevision({
       type: "list",
       ...toKeys(range),
       limit: 1,
@@ -123,7 +123,7 @@ export class RevisionReader {
     const seen: Seen<Span & { count: number }> = { ...span, count: 0 };
     const scan = {
       ...options,
-      ...this.#pinned,
+      ...this.#chosen,
       ...toKeys(range),
       run: this.#run,
     };
@@ -159,13 +159,13 @@ export class RevisionReader {
   }
 
   async #count(range: Range): Promise<number> {
-    await this.#pin({
+    await this.#chooseRevision({
       type: "list",
       ...toKeys(range),
       limit: 1,
       keysOnly: true,
     });
-    return await this.#readPinned((at) =>
+    return await this.#readAtRevision((at) =>
       this.#source.count({ ...toKeys(range), ...at })
     );
   }
@@ -228,7 +228,12 @@ export class RevisionReader {
     scan: Scan,
     ignored: readonly Range[],
   ): AsyncGenerator<Match> {
-    await this.#pin({ type: "list", ...scan.keys, limit: 1, keysOnly: true });
+    await this.#chooseRevision({
+      type: "list",
+      ...scan.keys,
+      limit: 1,
+      keysOnly: true,
+    });
     const candidates = this.#scan(scan, ignored);
     // Other views must not get totals that include the writes of this run.
     const sharesTotals = scan.filter.hasTotals && ignored.length === 0;
@@ -238,7 +243,7 @@ export class RevisionReader {
     const { listed = [], queried = [] } = readsOfTotals(scan);
     this.#recorded.ranges.push(...listed);
     this.#recorded.queried.push(...queried);
-    await this.#verify(scan.query, this.#pinned);
+    await this.#verify(scan.query, this.#chosen);
   }
 
   async *#scan(
@@ -252,12 +257,12 @@ export class RevisionReader {
       ? undefined
       : this.#run.shared?.shareCall;
     const read = { deadline, ignored, onResponse, share, run: this.#run };
-    const candidates = await this.#readPinned((at) =>
+    const candidates = await this.#readAtRevision((at) =>
       openScan(this.#run.requests, scan, { ...at, ...read })
     );
     try {
       while (true) {
-        const { value } = await this.#readPinned(() => candidates.next());
+        const { value } = await this.#readAtRevision(() => candidates.next());
         seen.latest = value
           ? { name: toLatin1(value.entry.keyBytes), position: value.position }
           : undefined;
@@ -274,10 +279,12 @@ export class RevisionReader {
   async #queryPage(
     query: QueryOperation & QueryChecks,
   ): Promise<QueryResult> {
-    const result = await this.#pin(query);
+    const result = await this.#chooseRevision(query);
     const page = result?.type === "query"
       ? result
-      : await this.#readPinned((at) => this.#source.query({ ...query, ...at }));
+      : await this.#readAtRevision((at) =>
+        this.#source.query({ ...query, ...at })
+      );
     const check = this.#verify(query, page);
     if (check !== undefined) await check;
     return page;
@@ -292,7 +299,7 @@ export class RevisionReader {
     page: Parameters<NonNullable<QueryChecks["verify"]>>[0],
   ): Promise<void> | undefined {
     const check = query?.verify?.(page, this.#run.deadline);
-    return check && this.#readPinned(() => check);
+    return check && this.#readAtRevision(() => check);
   }
 
   /**
@@ -303,8 +310,8 @@ export class RevisionReader {
    * This doesn't keep the revision from being compacted. Only a long list or scan takes a hold
    * (`keys/history_hold.ts`).
    */
-  async #pin(read: Operation) {
-    if (this.#pinning !== null) return void await this.#pinning;
+  async #chooseRevision(read: Operation) {
+    if (this.#choosing !== null) return void await this.#choosing;
     const send = async (requests: Requests, then: Operation[]) =>
       await requests.transact(
         { then, isSnapshot: true },
@@ -323,24 +330,24 @@ export class RevisionReader {
     };
     const choose = (read: Operation) =>
       send(this.#run.requests, [read]).catch(sendEmpty);
-    const pin = async () => {
+    const start = async () => {
       const own = { first: this.#run.first!, send: choose };
       const { storeRevision, hiddenUntilMs, results } =
-        await (this.#run.shared?.pin(read, own) ?? choose(read));
+        await (this.#run.shared?.chooseRevision(read, own) ?? choose(read));
       this.#recorded.revision = storeRevision;
       this.#hiddenUntilMs = hiddenUntilMs;
       return results[0];
     };
-    const pinning = this.#pinning = this.#observe(pin());
-    return await pinning;
+    const choosing = this.#choosing = this.#observe(start());
+    return await choosing;
   }
 
   get #source(): SharedReader | Requests {
     return this.#run.shared ?? this.#run.requests;
   }
 
-  /** The options with which a read sees the state that `#pin` has chosen. */
-  get #pinned() {
+  /** The options with which a read sees the state that `#chooseRevision` has chosen. */
+  get #chosen() {
     return {
       revision: this.#recorded.revision,
       hiddenUntilMs: this.#hiddenUntilMs,
@@ -348,11 +355,11 @@ export class RevisionReader {
     };
   }
 
-  /** Makes a request at the revision of the run. Await `#pin` first. */
-  #readPinned<Result>(
+  /** Makes a request at the revision of the run. Await `#chooseRevision` first. */
+  #readAtRevision<Result>(
     read: (at: CallOptions & { revision: number }) => Promise<Result>,
   ): Promise<Result> {
-    return this.#observe(read(this.#pinned)).catch((error) =>
+    return this.#observe(read(this.#chosen)).catch((error) =>
       this.#fail(error)
     );
   }

@@ -18,11 +18,11 @@ import type { Match } from "./query.ts";
 import { SeenScan } from "./scan.ts";
 
 /**
- * How a run would pin its revision by itself.
+ * How a run would choose its revision by itself.
  *
  * @internal
  */
-export interface OwnPin {
+export interface OwnChoice {
   /** The first key or range that the run has used. */
   readonly first: FullTarget;
   /** Chooses the current revision, and answers a read there. */
@@ -42,7 +42,7 @@ export interface SharedReader
    * run's first get or query, or a list of one key if the run begins with a list, a count or a
    * scan. The result has no answer to `read`: the run makes its first read afterwards.
    */
-  pin(read: Operation, own: OwnPin): Promise<SnapshotResult>;
+  chooseRevision(read: Operation, own: OwnChoice): Promise<SnapshotResult>;
   /** Makes one call of a scan without totals, unless another view has made the same call. */
   readonly shareCall: ShareCall;
   /**

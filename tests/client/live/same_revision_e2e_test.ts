@@ -99,10 +99,10 @@ function write(random: Random, writer: Client): Promise<unknown> {
 }
 
 /** Makes a run read a given state, with a request for each read. */
-function pinTo({ run }: Tx, pinned: SnapshotResult): void {
+function readAt({ run }: Tx, chosen: SnapshotResult): void {
   const { requests } = run;
   run.shared = {
-    pin: () => Promise.resolve(pinned),
+    chooseRevision: () => Promise.resolve(chosen),
     get: (key, options) => requests.get(key, options),
     count: (options) => requests.count(options),
     list: (options) => requests.list(options),
@@ -122,15 +122,17 @@ class CheckedView implements AsyncDisposable {
   readonly #tenant: Keyspace;
   readonly #read: Read;
   readonly #view: AsyncIterable<unknown> & AsyncDisposable;
-  #pinned: SnapshotResult | undefined;
+  #chosen: SnapshotResult | undefined;
   #latest: unknown;
 
   constructor(tenant: Keyspace, parts: readonly Read[]) {
     this.#tenant = tenant;
     this.#read = (tx) => Promise.all(parts.map((part) => part(tx)));
     this.#view = tenant.live((tx) => {
-      const shared = tx.run.shared!, pin = shared.pin.bind(shared);
-      shared.pin = async (read, own) => this.#pinned = await pin(read, own);
+      const shared = tx.run.shared!,
+        chooseRevision = shared.chooseRevision.bind(shared);
+      shared.chooseRevision = async (read, own) =>
+        this.#chosen = await chooseRevision(read, own);
       return this.#read(tx);
     });
     this.#compareAll().catch((cause) =>
@@ -141,17 +143,17 @@ class CheckedView implements AsyncDisposable {
   async #compareAll(): Promise<void> {
     let revision = 0;
     for await (const result of this.#view) {
-      const pinned = this.#pinned!;
+      const chosen = this.#chosen!;
       assert(
-        pinned.storeRevision >= revision,
+        chosen.storeRevision >= revision,
         "A result is older than the last",
       );
-      revision = pinned.storeRevision;
+      revision = chosen.storeRevision;
       this.#latest = result;
       let runs = 0;
       // A second run means that the revision was compacted, so that nothing can be compared.
       const fresh = await this.#tenant.transaction(
-        (tx) => runs++ > 0 ? null : (pinTo(tx, pinned), this.#read(tx)),
+        (tx) => runs++ > 0 ? null : (readAt(tx, chosen), this.#read(tx)),
         { timeoutMs: 60_000 },
       );
       if (fresh === null) continue;

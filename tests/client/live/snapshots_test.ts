@@ -77,7 +77,7 @@ Deno.test("SharedShardKey: runs share a snapshot only at the same revision and t
       const shared = new SharedShardKey();
       await shared.open(before).answer("a", sending("old"));
       const snapshot = shared.open({ ...after });
-      assertEquals(snapshot.pinned, after);
+      assertEquals(snapshot.chosen, after);
       const { answer } = await snapshot.answer("a", sending("new"));
       assertEquals(answer, before === after ? "old" : "new");
     }
@@ -92,18 +92,18 @@ Deno.test("SharedShardKey: a run joins only a snapshot that has its revision", a
     8,
     () => Promise.resolve(shared.open(state(9))),
   );
-  assertEquals(joined.pinned.storeRevision, 9);
+  assertEquals(joined.chosen.storeRevision, 9);
 });
 
-Deno.test("SharedShardKey: a run waits for an expected snapshot, and pins if that is too old or fails", async () => {
+Deno.test("SharedShardKey: a run waits for an expected snapshot, and opens its own if that is too old or fails", async () => {
   for (const [expected, revision] of [[8, 8], [7, 9], [null, 9]] as const) {
     const shared = new SharedShardKey();
     const response = Promise.withResolvers<SnapshotResult>();
-    shared.expect(response.promise.then((pinned) => shared.open(pinned)));
+    shared.expect(response.promise.then((chosen) => shared.open(chosen)));
     const joined = shared.join(8, () => Promise.resolve(shared.open(state(9))));
     if (expected === null) response.reject(new Error("timeout"));
     else response.resolve(state(expected));
-    assertEquals((await joined).pinned.storeRevision, revision);
+    assertEquals((await joined).chosen.storeRevision, revision);
   }
 });
 
