@@ -39,7 +39,7 @@ import { type Conversion, type Plan, planFor } from "./migration_plan.ts";
 export interface MigrateOptions extends CallOptions {
   /** Continue after the records that an earlier call has finished. Default: from the start. */
   readonly cursor?: string | null;
-  /** Return after this many records, including those that `onError` skips. Default: no limit. */
+  /** Return after this many records, including records that `onError` skips. Default: no limit. */
   readonly limit?: number;
   /** Called and awaited after each commit, so that the program can save the cursor. */
   readonly onProgress?: (progress: MigrateResult) => unknown;
