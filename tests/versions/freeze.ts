@@ -12,9 +12,11 @@
 import { assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { rmSync } from "node:fs";
+import { fromLatin1 } from "../../base/encoding/latin1.ts";
 import { RELEASE } from "../../base/version.ts";
 import { fetchBackup } from "../../cli/backup.ts";
 import { Admin } from "../../client/admin.ts";
+import { closeTenant } from "../../client/admin/closed_tenants.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
 import type { Keyspace } from "../../client/keyspace.ts";
@@ -24,6 +26,7 @@ import { FULL_BACKUP } from "../../cluster/backup/request.ts";
 import { saveBackup } from "../../cluster/backup/save.ts";
 import { is, unchecked } from "../../mod.ts";
 import { CommandLine } from "../cli/command_line.ts";
+import { aborted } from "../client/helpers.ts";
 import { tenantsBeside } from "../client/tenants/other_client.ts";
 import { followInto } from "../cluster/backup/contents.ts";
 import { eventually, ONE_NODE, TestCluster } from "../harness/cluster.ts";
@@ -35,7 +38,9 @@ import {
   writePacked,
 } from "./frozen.ts";
 import { fillSecured } from "./secured_16.ts";
+import { fillUpgraded } from "./upgraded_17.ts";
 import { fillVersion16 } from "./version_16.ts";
+import { fillVersion17, notesOf } from "./version_17.ts";
 
 const CENTURY_MS = 100 * 365 * 86_400_000;
 const DAY_MS = 86_400_000;
@@ -223,13 +228,20 @@ async function makeReplayableCalls(events: Client): Promise<void> {
   await scoresOf(kv).by("best").count({ range: { gt: 1, lte: 4 } });
   await scoresOf(kv).page({ where: { score: is({ gte: 2 }) } });
   await scoresOf(kv).by("best").totals({ of: "score", groupBy: "score" });
+  await notesOf(kv).put("1", { text: "Wi-Fi" });
+  await notesOf(kv).by("text").count({ search: "wifi" });
+  await kv.queue("mail").cancel("dead");
+  await closeTenant(events, fromLatin1("closed/"));
   await Array.fromAsync(events.list());
   await events.count();
   await events.databases.list();
 }
 
 /** Calls that keep a stream open. */
-async function makeStreamingCalls(events: Client): Promise<void> {
+async function makeStreamingCalls(
+  events: Client,
+  other: Client,
+): Promise<void> {
   const kv = events.prefix("bob/");
   await using watch = kv.watch({ prefix: "watched", partial: true });
   await watch.started();
@@ -241,6 +253,16 @@ async function makeStreamingCalls(events: Client): Promise<void> {
     "a finished job",
     async () => await queue.get("job") === null,
   );
+  const cancelled = kv.queue("cancelled");
+  const heard = Promise.withResolvers<void>();
+  await cancelled.enqueue("");
+  await using _listener = await cancelled.listen(async ({ id }, { signal }) => {
+    // A listener hears of another client's cancel only through its stream.
+    await other.prefix("bob/").queue("cancelled").cancel(id);
+    await aborted(signal);
+    heard.resolve();
+  });
+  await heard.promise;
 }
 
 /** Records what the client library sends over `fetch`, and what the node responds. */
@@ -277,7 +299,10 @@ async function recordCalls(cluster: TestCluster): Promise<RecordedCall[]> {
     });
     await makeReplayableCalls(events);
     isReplayable = false;
-    await makeStreamingCalls(events);
+    await using other = await connect(cluster.addresses, {
+      database: "events",
+    });
+    await makeStreamingCalls(events, other);
   }
   globalThis.fetch = fetch;
   const decode = await bodyDecoder();
@@ -317,6 +342,20 @@ async function freezeSecured(folder: string): Promise<void> {
   packDirectory(cluster, folder);
 }
 
+async function freezeUpgraded(folder: string): Promise<void> {
+  Deno.mkdirSync(folder);
+  await using cluster = await TestCluster.start({
+    ...ONE_NODE,
+    hasOldVersion: true,
+  });
+  await fillUpgraded(cluster);
+  packDirectory(cluster, folder);
+  await using client = await connect(cluster.addresses);
+  await saveBackup(fetchBackup(client, { request: FULL_BACKUP }), {
+    path: `${folder}/all.backup`,
+  });
+}
+
 async function freeze(folder: string): Promise<void> {
   rmSync(folder, { recursive: true, force: true });
   Deno.mkdirSync(folder);
@@ -334,6 +373,7 @@ async function freeze(folder: string): Promise<void> {
     await fillCluster(cluster, stack);
     await deleteInBatches(cluster);
     await fillVersion16(cluster);
+    await fillVersion17(cluster, stack);
   }
   Deno.removeSync(`${folder}/followed/lock`);
   await saveBackup(fetchBackup(client, { request: FULL_BACKUP }), {
@@ -353,3 +393,4 @@ Date.now = () => now() + shiftMs;
 const folder = `${ROOT}tests/versions/${RELEASE}`;
 await freeze(folder);
 await freezeSecured(`${folder}/secured`);
+await freezeUpgraded(`${folder}/upgraded`);

@@ -39,8 +39,14 @@ import {
   restartFrom,
 } from "./frozen.ts";
 import { checkSecured } from "./secured_16.ts";
+import { checkUpgraded } from "./upgraded_17.ts";
 import { checkVersion15 } from "./version_15.ts";
 import { checkVersion16 } from "./version_16.ts";
+import {
+  checkCreationTime,
+  checkImportedName,
+  checkVersion17,
+} from "./version_17.ts";
 
 /** A folder of `tests/versions/`, with the kinds of state that only some folders have. */
 interface Sample {
@@ -55,6 +61,8 @@ interface Sample {
   readonly hasVersion15?: boolean;
   /** Has the database of `version_16.ts`, and the directory of `secured_16.ts`. */
   readonly hasVersion16?: boolean;
+  /** Has the databases of `version_17.ts`, and the folder of `upgraded_17.ts`. */
+  readonly hasVersion17?: boolean;
   /**
    * Has the calls of its client library. Nodes serve only this release's and the previous one's.
    */
@@ -75,6 +83,14 @@ const RELEASES: readonly Sample[] = [
     hasDeletes: true,
     hasVersion14: true,
     hasVersion16: true,
+    hasCalls: true,
+  },
+  {
+    folder: "0.7.0",
+    hasDeletes: true,
+    hasVersion14: true,
+    hasVersion16: true,
+    hasVersion17: true,
     hasCalls: true,
   },
 ];
@@ -180,6 +196,7 @@ async function checkState(cluster: TestCluster, sample: Sample): Promise<void> {
   if (sample.hasDeletes) await checkDeletes(cluster);
   if (sample.hasVersion15) await checkVersion15(cluster);
   if (sample.hasVersion16) await checkVersion16(cluster);
+  if (sample.hasVersion17) await checkVersion17(cluster);
   const declared = await events.tenants.indexes.list();
   assertEquals(declared.map(({ name }) => name), ["email"]);
   const welcomes = events.tenants.queue("welcome").of("ann");
@@ -253,6 +270,7 @@ async function checkImported(
     ],
   );
   assertGreater(entries[0]!.createRevision, revision);
+  if (sample.hasVersion17) await checkImportedName(kv);
   await using denoKv = await openKv(cluster.addresses, PATIENT);
   assertEquals((await denoKv.get(["date"])).value, new Date(7));
   assertEquals((await denoKv.get(["expiring"])).value, 1);
@@ -354,6 +372,7 @@ for (const sample of RELEASES) {
       assertGreaterOrEqual(clusterVersion, CLUSTER_VERSION_SERVED);
       await checkState(cluster, sample);
       await checkHistory(cluster);
+      if (sample.hasVersion17) await checkCreationTime(cluster);
       if (release === "0.4.0") await checkGetsDoubts(cluster);
       if (!sample.hasCalls) return;
       await replayCalls(cluster, callsOf(sample));
@@ -368,6 +387,29 @@ for (const sample of RELEASES) {
       async (cluster) => {
         await restartFrom(`${release}/secured`, cluster);
         await checkSecured(cluster);
+      },
+    );
+  }
+
+  if (sample.hasVersion17) {
+    clusterTest(
+      `versions: a node starts from a directory of ${release} that converts indexes`,
+      ONE_NODE,
+      async (cluster) => {
+        await restartFrom(`${release}/upgraded`, cluster);
+        await checkUpgraded(cluster);
+      },
+    );
+
+    clusterTest(
+      `versions: ${release}/upgraded/all.backup restores`,
+      ONE_NODE,
+      async (cluster) => {
+        const { code, err } = await new CommandLine(cluster).run(
+          `restore '${ROOT}tests/versions/${release}/upgraded/all.backup'`,
+        );
+        assertEquals(code, 0, err);
+        await checkUpgraded(cluster);
       },
     );
   }
