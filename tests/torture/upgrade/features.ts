@@ -12,14 +12,24 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { z } from "zod";
+import { fromLatin1 } from "../../../base/encoding/latin1.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { CLUSTER_VERSION_SERVED } from "../../../base/version.ts";
+import { closeTenant } from "../../../client/admin/closed_tenants.ts";
 import type { Client } from "../../../client/client.ts";
+import { History } from "../../../client/history.ts";
+import { passedMoment, rejectsWith } from "../../client/helpers.ts";
 import { eventually } from "../../harness/cluster.ts";
-import type { Release, Site } from "./site.ts";
+import { outputOfSuccess, type Release, type Site } from "./site.ts";
 
 /** Each of these must be refused until the upgrade is final, and checks its result after that. */
-const FEATURES: Record<string, (kv: Client) => Promise<void>> = {};
+const FEATURES: Record<string, (kv: Client) => Promise<void>> = {
+  async "closing a name without an erase"(kv) {
+    const name = crypto.randomUUID();
+    await closeTenant(kv, fromLatin1(`${name}/`));
+    await rejectsWith("TENANT_ERASED", kv.put(`${name}/new`, ""));
+  },
+};
 
 /**
  * A write that the upgrade changes, with its outcome until the upgrade is final, and after that.
@@ -89,9 +99,20 @@ export async function checkOldRules(site: Site, nodeId: string): Promise<void> {
     const what = `${name}, through ${node}`;
     const error = await assertRejects(() => use(kv), DkvError, "", what);
     assert(error.noEffect, `${what}: ${error.message}`);
-    assertEquals(error.code, "UPGRADE_REQUIRED", `${what}: ${error.message}`);
-    assertStringIncludes(error.message, "dkv upgrade finalize");
+    // A node of the last release doesn't know the call.
+    const [code, text] = site.releaseOf(nodeId) === "old"
+      ? ["MALFORMED", "does not implement the method"]
+      : ["UPGRADE_REQUIRED", "dkv upgrade finalize"];
+    assertEquals(error.code, code, `${what}: ${error.message}`);
+    assertStringIncludes(error.message, text);
   }
+  const { code, err } = await importClosedName(site, "refused");
+  assert(code > 0, "An import has closed a name");
+  assertStringIncludes(err, "dkv upgrade finalize");
+  assertEquals(await kv.get("refused:key"), null);
+  // A replica of the last release would stop at a creation that has a time.
+  await kv.databases.create("young");
+  await kv.databases.delete("young");
   await checkRules(kv, { release: "old", node });
 }
 
@@ -99,7 +120,39 @@ export async function checkOldRules(site: Site, nodeId: string): Promise<void> {
 export async function checkNewRules(site: Site, nodeId: string): Promise<void> {
   await using kv = await site.connectTo(nodeId);
   for (const use of Object.values(FEATURES)) await use(kv);
+  outputOfSuccess(await importClosedName(site, nodeId));
+  await rejectsWith("TENANT_ERASED", kv.put(`${nodeId}/new`, ""));
+  await checkCreationTime(site, kv);
   await checkRules(kv, { release: "new", node: nodeId });
+}
+
+/** Imports an export that has a key, and the name of an erased tenant. */
+function importClosedName(site: Site, name: string) {
+  const file = site.cluster.path(`${name}.jsonl`);
+  const lines = [{ key: `${name}:key`, value: "" }, { closedTenant: name }];
+  Deno.writeTextFileSync(
+    file,
+    lines.map((line) => `${JSON.stringify(line)}\n`).join(""),
+  );
+  return site.dkv("new", ["import", file, "--unverified"]);
+}
+
+/** The history of a shard begins with its database, and not with its first command. */
+async function checkCreationTime(site: Site, root: Client): Promise<void> {
+  await root.databases.create("young", { shards: 2 });
+  const since = new Date((await root.status()).timeMs);
+  {
+    await using kv = await site.connect("new", { database: "young" });
+    await kv.put("a/1", "");
+    const until = await passedMoment(kv);
+    const { deleted } = await new History(kv).revert({
+      prefix: "",
+      since,
+      until,
+    });
+    assertEquals(deleted, 1);
+  }
+  await root.databases.delete("young");
 }
 
 /** An index of words from the last release gets the new words without a step by the user. */
@@ -110,6 +163,18 @@ async function checkSearch(kv: Client, release: Release): Promise<void> {
   await notes.put("1", { text: "The Wi-Fi is down" });
   const count = (search: string) => notes.by("text").count({ search });
   assertEquals(await count("wi-fi"), 1);
+  // The commit of a search and the mark of a check name their rules, which a replica of the last
+  // release must not get.
+  await kv.transaction(async (tx) => {
+    const found = await notes.in(tx).by("text").count({ search: "wi-fi" });
+    tx.put("notes/found", `${found}`);
+  });
+  const upgraded = kv.collection("note/", z.object({ text: z.string() }), {
+    upgrades: [(old: object) => old],
+    indexes: { text: { words: ["text"] } },
+  });
+  await upgraded.ready();
+  assertEquals(await upgraded.by("text").count({ search: "wi-fi" }), 1);
   if (release === "old") return assertEquals(await count("wifi"), 0);
   await eventually("the new words", async () => await count("wifi") === 1);
 }
