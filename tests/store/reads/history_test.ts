@@ -103,6 +103,28 @@ Deno.test("diff: a page ends at the same key on a slow disk", () => {
   assertEquals(pageWith(new StepTimer(STEP_READ_MS)), [PAGE_KEYS, keys[200]]);
 });
 
+// A revert has no clock, and on a cold disk, each comparison may take two reads.
+Deno.test("diff: a page without a clock compares few keys that have their old values again", () => {
+  const keys = Array.from({ length: 3000 }, (_, n) => `key${1000 + n}`);
+  const store = loadStore(new FakeRows(), EMPTY_STATE, TEST_LIMITS);
+  applyEntry(store, keys.map((key) => put(key, "old")));
+  const fromRevision = store.revision, last = keys.at(-1)!;
+  applyEntry(store, keys.map((key) => put(key, key === last ? "new" : "old")));
+  const history = new HistoryView(() => store, () => null);
+  const query = { fromRevision, toRevision: 0, limit: PAGE_KEYS, wallMs: 0 };
+  const found: Key[] = [];
+  for (let start = keys[0]!; start !== "";) {
+    const page = allSteps(history.diff({ ...query, range: { ...ALL, start } }));
+    const end = page.next === "" ? keys.length : keys.indexOf(page.next);
+    assertLess(end - keys.indexOf(start), 1000);
+    found.push(...page.differences.map(({ key }) => key));
+    start = page.next;
+  }
+  assertEquals(found, [last]);
+  const timed = history.diff({ ...query, range: ALL, isLate: () => false });
+  assertEquals(allSteps(timed).next, "");
+});
+
 Deno.test("versions: a key's puts and deletes are listed in order, with a search for each batch", () => {
   const store = loadStore(new FakeRows(), EMPTY_STATE, TEST_LIMITS);
   const expected: [number, Uint8Array | undefined][] = [];
