@@ -274,8 +274,11 @@ export class ReadService {
     const end = this.#sampler.begin("query", access, options);
     const begin = () => {
       const { keys } = views;
+      const timed = request.inParts
+        ? { ...request, isLate: this.#lateAfter(LIMITS.indexCountMsMax) }
+        : request;
       const steps = begun ??
-        queryIndex(request, keys, stepsOf(ENTRIES_PER_STEP, keys.timer));
+        queryIndex(timed, keys, stepsOf(ENTRIES_PER_STEP, keys.timer));
       begun = undefined;
       return steps;
     };
@@ -336,15 +339,17 @@ export class ReadService {
     using views = await this.#open(access, options);
     const call = { ...options, check: () => views.check(access) };
     const { bytesOf } = options;
-    const { clock } = this.#queue.resources.scheduler;
-    const beginNow = () => {
-      const endMs = clock.nowMs() + LIMITS.scanMsMax;
-      return begin(views, () => clock.nowMs() >= endMs);
-    };
+    const beginNow = () => begin(views, this.#lateAfter(LIMITS.scanMsMax));
     const result = await this.#queue.runSteps(beginNow, call, bytesOf)
       .finally(end);
     this.countSent(bytesOf?.(result) ?? 0, access, options);
     return result;
+  }
+
+  #lateAfter(ms: number): IsLate {
+    const { clock } = this.#queue.resources.scheduler;
+    const endMs = clock.nowMs() + ms;
+    return () => clock.nowMs() >= endMs;
   }
 
   /**

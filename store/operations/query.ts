@@ -39,6 +39,9 @@ export const QUERY: OperationDefinition<QueryRequest> = {
   check(request) {
     refuseReadOptions(request);
     checkQuery(request);
+    if (request.inParts) {
+      throw new DkvError("MALFORMED", "A transaction can't count in parts");
+    }
     if (!request.listDoubts) return;
     throw new DkvError("MALFORMED", "A transaction can't list doubts");
   },

@@ -1,14 +1,17 @@
 /** A call that is late ends early, but makes progress, and all calls together miss nothing. */
 
-import { assertEquals, assertGreater } from "@std/assert";
+import { assertEquals, assertGreater, assertLess } from "@std/assert";
 import { allSteps } from "../../../base/resources/scheduler.ts";
+import { UNMETERED } from "../../../base/resources/work.ts";
 import { browse, type IsLate } from "../../../store/reads/browse.ts";
 import { HistoryView } from "../../../store/reads/history.ts";
+import { queryIndex } from "../../../store/reads/index_query.ts";
 import { scanRecords } from "../../../store/reads/scan.ts";
 import { scanTenants } from "../../../store/reads/tenant_scan.ts";
 import { View } from "../../../store/reads/view.ts";
+import { observe } from "../../costs/counters.ts";
 import { emptyStore } from "../fake_rows.ts";
-import { ALL, applyEntry, put } from "../requests.ts";
+import { ALL, applyEntry, indexQuery, put } from "../requests.ts";
 
 const KEYS = Array.from({ length: 1200 }, (_, n) => `t${1000 + n}/note/1`);
 const { store } = emptyStore();
@@ -17,6 +20,15 @@ const fromRevision = store.revision;
 applyEntry(store, KEYS.map((key) => put(key, "{}")));
 const view = new View(() => store);
 
+const SCAN = {
+  reverse: false,
+  conditions: [],
+  limit: 0,
+  ignored: [],
+  revision: 0,
+  allowStale: false,
+};
+
 type Call = (
   start: string,
   isLate: IsLate,
@@ -24,15 +36,7 @@ type Call = (
 
 const CALLS: Record<string, Call> = {
   scan(cursor, isLate) {
-    const request = {
-      reverse: false,
-      cursor,
-      conditions: [],
-      limit: 0,
-      ignored: [],
-      revision: 0,
-      allowStale: false,
-    };
+    const request = { ...SCAN, cursor };
     const step = allSteps(
       scanRecords({ ...request, keys: { start: "t", end: "u" } }, view, {
         isLate,
@@ -85,3 +89,58 @@ for (const [name, call] of Object.entries(CALLS)) {
     assertGreater(late.calls, early.calls);
   });
 }
+
+const TAGS = { prefix: "r/", name: "tags", fields: ["tags"], unique: false };
+const TAGGED_RECORDS = 1000;
+
+/** Each record has two tags, so the second half of the index has no record that is new to a walk. */
+function taggedView(): View {
+  const { store } = emptyStore();
+  applyEntry(store, [{ type: "createIndexes", indexes: [TAGS] }]);
+  while (store.indexWork.isUnfinished) {
+    applyEntry(store, [{ type: "advanceIndexes" }]);
+  }
+  applyEntry(
+    store,
+    Array.from(
+      { length: TAGGED_RECORDS },
+      (_, n) => put(`r/${n}`, '{"tags":["a","b"]}'),
+    ),
+  );
+  return new View(() => store);
+}
+
+Deno.test("late calls: a scan ends among the further entries of records with arrays", () => {
+  const view = taggedView();
+  let finds = 0;
+  observe(view, "find", () => void finds++);
+  let found = 0;
+  for (let cursor = "", more = true; more;) {
+    finds = 0;
+    const request = { ...SCAN, query: indexQuery(TAGS).range, cursor };
+    const part = allSteps(scanRecords(request, view, { isLate: () => true }));
+    assertLess(finds, TAGGED_RECORDS / 2);
+    found += part.entries.length;
+    ({ cursor, more } = part);
+  }
+  assertEquals(found, TAGGED_RECORDS);
+});
+
+Deno.test("late calls: a count that passes entries ends early, but only if the client can go on", () => {
+  const view = taggedView(), query = indexQuery(TAGS, { countOnly: true });
+  const anyOf = { alternatives: [{ equals: ['"a"'] }, { equals: ['"b"'] }] };
+  for (const range of [query.range, { ...query.range, anyOf }]) {
+    const countFrom = (cursor: string, inParts: boolean) => {
+      const request = { ...query, range, cursor, inParts, isLate: () => true };
+      return allSteps(queryIndex(request, view, UNMETERED));
+    };
+    const whole = countFrom("", false);
+    assertEquals([whole.count, whole.more], [TAGGED_RECORDS, false]);
+    const parts = [countFrom("", true)];
+    while (parts.at(-1)!.more) {
+      parts.push(countFrom(parts.at(-1)!.positions[0]!, true));
+    }
+    assertGreater(parts.length, range.anyOf ? 9 : 19);
+    assertEquals(parts.reduce((sum, { count }) => sum + count, 0), whole.count);
+  }
+});
