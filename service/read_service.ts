@@ -66,7 +66,7 @@ import {
 import { queryAccess, queryIndex } from "../store/reads/index_query.ts";
 import { query } from "../store/operations/read_only_transaction.ts";
 import type { RangeReader } from "../store/reads/range_read.ts";
-import type { IsLate } from "../store/reads/browse.ts";
+import type { IsLate } from "../store/reads/late.ts";
 import { checkScan, scanBytes, scanRecords } from "../store/reads/scan.ts";
 import {
   entryBytes,

@@ -31,6 +31,7 @@ import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import { folderOf, folderRange } from "../../proto/formats/folder.ts";
 import type { ScanPart } from "../versions/mvcc.ts";
 import { isWithin, type Key, keyAfter, type KeyVersion } from "../range.ts";
+import { type IsLate, NEVER_LATE } from "./late.ts";
 import { PAGE_BYTES } from "./range_read.ts";
 import type { View } from "./view.ts";
 
@@ -80,13 +81,6 @@ const BYTES_PER_VISIT = 1024;
 const DECODING_COST = 64;
 /** One call visits about this many keys at most, because other long reads wait for it. */
 export const VISITED_KEYS_MAX = 100_000;
-
-/**
- * True once a call that returns a cursor has had its time (`LIMITS.scanMsMax`). The call must still
- * make some progress. The store has no clock, so the node passes this function.
- */
-export type IsLate = () => boolean;
-export const NEVER_LATE: IsLate = () => false;
 
 /** The range of the keys in a folder: {@linkcode folderRange}, with null for no upper bound. */
 export function rangeBelow(prefix: Key): Range {

@@ -21,7 +21,8 @@ import { type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { endOfGap } from "../tenant_gap.ts";
 import type { ScanPart } from "../versions/mvcc.ts";
 import { readEntries } from "../versions/values.ts";
-import { type IsLate, NEVER_LATE, VISITED_KEYS_MAX } from "./browse.ts";
+import { VISITED_KEYS_MAX } from "./browse.ts";
+import { type IsLate, NEVER_LATE } from "./late.ts";
 import type { View } from "./view.ts";
 
 const PAGE_MAX = { entries: 1000, bytes: 1 * MIB } as const;

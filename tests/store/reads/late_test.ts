@@ -3,9 +3,10 @@
 import { assertEquals, assertGreater, assertLess } from "@std/assert";
 import { allSteps } from "../../../base/resources/scheduler.ts";
 import { UNMETERED } from "../../../base/resources/work.ts";
-import { browse, type IsLate } from "../../../store/reads/browse.ts";
+import { browse } from "../../../store/reads/browse.ts";
 import { HistoryView } from "../../../store/reads/history.ts";
 import { queryIndex } from "../../../store/reads/index_query.ts";
+import type { IsLate } from "../../../store/reads/late.ts";
 import { scanRecords } from "../../../store/reads/scan.ts";
 import { scanTenants } from "../../../store/reads/tenant_scan.ts";
 import { View } from "../../../store/reads/view.ts";
@@ -93,7 +94,7 @@ for (const [name, call] of Object.entries(CALLS)) {
 const TAGS = { prefix: "r/", name: "tags", fields: ["tags"], unique: false };
 const TAGGED_RECORDS = 1000;
 
-/** Each record has two tags, so the second half of the index has no record that is new to a walk. */
+/** Each record has two tags, so the second half of the index has no new record for a walk. */
 function taggedView(): View {
   const { store } = emptyStore();
   applyEntry(store, [{ type: "createIndexes", indexes: [TAGS] }]);
