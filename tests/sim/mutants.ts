@@ -367,7 +367,7 @@ export const MUTANTS: readonly Mutant[] = [
     find: "return this.#count(this.root, span);",
     replace:
       "return this.iterate({ ...span, reverse: false, changedFrom: 0, withPresent: true, " +
-      "fillsCache: true, horizon: null })" +
+      "horizon: { revision: 0, deletePosition: 0 } })" +
       ".reduce((sum, item) => sum + +item.exists - +item.existed, 0);",
   },
   {
@@ -854,8 +854,8 @@ export const MUTANTS: readonly Mutant[] = [
     name: "merge-skips-next-key",
     what: "the boundary of a merge passes a key that it hasn't written",
     file: "store/lsm/merge.ts",
-    find: "separator(lastKey, next.key)",
-    replace: 'next.key + "\\0"',
+    find: "separator(lastKey, next)",
+    replace: 'next + "\\0"',
   },
   {
     name: "merge-boundary-forgotten",
@@ -911,7 +911,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/lsm/tree_test.ts",
     what: "the fence of a segment has most of a key that its merge has dropped",
     file: "store/lsm/segment_writer.ts",
-    find: "isFirst && !key.startsWith(this.#fence)",
+    find: "!key.startsWith(this.#fence)",
     replace: "false",
   },
   {
@@ -1635,36 +1635,36 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/key_index/key_sum_test.ts",
     what: "the merges of every replica drop a key",
     file: "store/lsm/merge.ts",
-    find: "if (merged.keptCount > 0) writer.add(merged);",
+    find: "if (only?.isUnchangedByMerges) {",
     replace:
-      'if (merged.keptCount > 0 && items[0].key !== "key8") writer.add(merged);',
+      'if (key.text() === "key8") {} else if (only?.isUnchangedByMerges) {',
   },
   {
     name: "one-merge-drops-key",
     test: "tests/cluster/verification/key_checks_e2e_test.ts",
     what: "one merge of one node drops a key",
     file: "store/lsm/merge.ts",
-    find: "if (merged.keptCount > 0) writer.add(merged);",
+    find: "if (only?.isUnchangedByMerges) {",
     replace:
-      "if (merged.keptCount > 0 && (Merge.merged = (Merge.merged ?? 0) + 1) > 1) writer.add(merged);",
+      "if ((Merge.merged = (Merge.merged ?? 0) + 1) === 1) {} else if (only?.isUnchangedByMerges) {",
   },
   {
     name: "merge-drops-entry",
     test: "tests/store/key_index/key_sum_test.ts",
     what: "a merge drops the entry of a secondary index",
     file: "store/lsm/merge.ts",
-    find: "if (merged.keptCount > 0) writer.add(merged);",
+    find: "if (only?.isUnchangedByMerges) {",
     replace:
-      'if (merged.keptCount > 0 && !items[0].key.includes("value7\\0")) writer.add(merged);',
+      'if (key.text().includes("value7\\0")) {} else if (only?.isUnchangedByMerges) {',
   },
   {
     name: "merge-revives-key",
     test: "tests/store/key_index/key_sum_test.ts",
     what: "a merge drops a delete whose put is in an older run",
     file: "store/lsm/merge.ts",
-    find: "if (merged.keptCount > 0) writer.add(merged);",
+    find: "if (only?.isUnchangedByMerges) {",
     replace:
-      "if (merged.keptCount > 0 && (items[0].exists || !merged.existed)) writer.add(merged);",
+      "if (!cursors.items()[0].exists && cursors.items().at(-1).existed) {} else if (only?.isUnchangedByMerges) {",
   },
   {
     name: "repaired-from-failed-replica",

@@ -89,7 +89,7 @@ class Twins {
       fanout: 16,
       skippedKeysMax: 12,
     };
-    const rows = new FakeRows(new IndexMemory(20_000, sizes));
+    const rows = new FakeRows(new IndexMemory(21_000, sizes));
     const timer = rows.pages.timer = new StepTimer(STEP_READ_MS);
     const wait = () => {
       this.#reads++;
