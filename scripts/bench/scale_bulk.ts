@@ -22,10 +22,10 @@ export type BulkWorkload = typeof BULK_WORKLOADS[number]["name"];
 
 export interface BulkServer extends Loadable {
   /**
-   * Returns the CPU time in ms for inserts with one call each, and leaves the server empty again.
-   * Missing if `insertUpTo` already makes a call for each record.
+   * Returns the CPU time in ms for inserts with one call each, and leaves the server empty.
+   * `insertUpTo` sends batches instead.
    */
-  measureSingleInserts?(records: number): Promise<number>;
+  measureSingleInserts(records: number): Promise<number>;
   /** The disk space that the server keeps from other data, besides `diskBytes`. */
   reserveBytes(): Promise<number>;
   /** Ends the inserts, and keeps the records for the workloads. */
@@ -63,11 +63,11 @@ export async function measureBulk(
   };
   for (const [store, server] of servers) {
     await server.settle();
-    const singlyMs = await server.measureSingleInserts?.(records);
+    const singlyMs = await server.measureSingleInserts(records);
     // The inserts aren't divided into turns, because a node would merge its runs in each pause.
     const insertMs = await cpuMsOf(server, () => server.insertUpTo(records));
-    note(store, "insert, CPU µs", 1000 * insertMs);
-    note(store, "insert one by one, CPU µs", 1000 * (singlyMs ?? insertMs));
+    note(store, "insert in batches, CPU µs", 1000 * insertMs);
+    note(store, "insert one by one, CPU µs", 1000 * singlyMs);
     const reserveBytes = await server.reserveBytes();
     // Until a node is saved, its newest pages may be only in SQLite's log.
     await server.save();

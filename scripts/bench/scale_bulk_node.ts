@@ -1,6 +1,6 @@
 /**
  * dkv in the part `bulk` of `deno task bench scale`: one node, in which the records belong to one
- * tenant of a database with one shard. The node, the client and the command are of one checkout.
+ * tenant of a database with one shard.
  *
  * @module
  */
@@ -8,7 +8,7 @@
 import { assertEquals } from "@std/assert";
 import { statfsSync } from "node:fs";
 import { closedLoop } from "../../cli/load.ts";
-import { type Client, unchecked } from "../../mod.ts";
+import { type Client, connect, unchecked } from "../../mod.ts";
 import { type TestCluster, withOutput } from "../../tests/harness/cluster.ts";
 import { tempDir } from "../../tests/harness/needs.ts";
 import {
@@ -21,7 +21,7 @@ import {
 import type { Cleanup } from "./cleanup.ts";
 import { median, sum } from "./report.ts";
 import { type BulkServer, type BulkWorkload, cpuMsOf } from "./scale_bulk.ts";
-import { ID, IN_FLIGHT, startNode } from "./scale_node.ts";
+import { DAY_MS, ID, IN_FLIGHT, startNode } from "./scale_node.ts";
 
 const DATABASE = "bulk";
 const TENANT = "acme";
@@ -68,9 +68,7 @@ export async function openBulkNode(
   const loaded = await startNode(cleanup, { checkout });
   const { cluster } = loaded;
   const backup = cluster.path("all.backup");
-  await using main = await loaded.connect("default");
-  await main.databases.create(DATABASE, { shards: 1 });
-  const kv = await cleanup.own(() => loaded.connect(DATABASE));
+  const kv = await cleanup.own(() => createDatabase(loaded));
   const users = await usersOf(kv);
   let records = 0;
   return {
@@ -78,12 +76,21 @@ export async function openBulkNode(
       return records;
     },
     async insertUpTo(end) {
-      await closedLoop(
-        (n) => users.put(idOf(records + n), userOf(records + n)),
-        { inFlight: IN_FLIGHT, count: end - records },
-      );
+      await users.putMany(usersBetween(records, end));
       records = end;
     },
+    measureSingleInserts: (count) =>
+      cleanup.within(async (inner) => {
+        const node = await startNode(inner, { checkout });
+        await using kv = await createDatabase(node);
+        const users = await usersOf(kv);
+        const put = (n: number) => users.put(idOf(n), userOf(n));
+        await node.settle();
+        return await cpuMsOf(
+          node,
+          () => closedLoop(put, { inFlight: IN_FLIGHT, count }),
+        );
+      }),
     settle: loaded.settle,
     work: loaded.work,
     diskBytes: () => fileBytesOf(cluster, ".db"),
@@ -116,6 +123,18 @@ export async function openBulkNode(
         }
       }),
   };
+}
+
+/** The client is of this checkout, because only the node is measured. */
+async function createDatabase({ cluster }: Node): Promise<Client> {
+  const options = { database: "default", timeoutMs: DAY_MS };
+  await using main = await connect(cluster.addresses, options);
+  await main.databases.create(DATABASE, { shards: 1 });
+  return await connect(cluster.addresses, { ...options, database: DATABASE });
+}
+
+function* usersBetween(first: number, end: number): Generator<[string, User]> {
+  for (let n = first; n < end; n++) yield [idOf(n), userOf(n)];
 }
 
 async function usersOf(kv: Client) {

@@ -35,7 +35,7 @@ export const ID = "node1";
 const CALL_MS_MAX = 3 * 60_000;
 const WAIT_MS_MAX = 30 * 60_000;
 /** Longer than any run. No call may time out, and no compaction may begin during a workload. */
-const DAY_MS = 86_400_000;
+export const DAY_MS = 86_400_000;
 /** A node is idle if it uses at most `cpuMs` within `forMs`. */
 const IDLE = { cpuMs: 100, forMs: 3000 };
 /** Matches the metrics of a node that has background work left. */

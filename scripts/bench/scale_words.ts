@@ -13,7 +13,7 @@ import { idOf } from "../../tests/harness/user_records.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { Figures } from "./figures.ts";
 import type { Postgres } from "./postgres.ts";
-import { IN_FLIGHT, startNode } from "./scale_node.ts";
+import { startNode } from "./scale_node.ts";
 import { BATCH_RECORDS, tableOf } from "./scale_postgres.ts";
 import { randomOf, zipfOf } from "./zipf.ts";
 
@@ -102,8 +102,7 @@ export async function openWordNode(cleanup: Cleanup): Promise<WordServer> {
   const text = tickets.by("text");
   return {
     async insert(all) {
-      const put = (n: number) => tickets.put(idOf(n), all[n]!);
-      await closedLoop(put, { inFlight: IN_FLIGHT, count: all.length });
+      await tickets.putMany(all.map((ticket, n) => [idOf(n), ticket]));
     },
     settle: node.settle,
     page: async (search) =>
@@ -179,7 +178,7 @@ export async function measureWords(
     const load = () =>
       server.insert(tickets).then(server.settle).then(() => records);
     cpu.add(
-      "an insert, among many at once",
+      "an insert, in batches",
       store,
       await cpuUsOf(server, load),
     );
