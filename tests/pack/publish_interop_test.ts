@@ -3,9 +3,9 @@
  * files.
  */
 
-import { assert, assertEquals } from "@std/assert";
+import { assertEquals } from "@std/assert";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
-import { cannotFetch, outcomeOf } from "../harness/outcome.ts";
+import { cannotFetch, outcomeOf, outputOf } from "../harness/outcome.ts";
 
 const CLIENT = `
 import { connect } from "PACKAGE";
@@ -29,16 +29,15 @@ const entries = await Array.fromAsync(kv.list());
 console.log(entries.map((entry) => \`\${entry.key}=\${entry.text()}\`).join());
 `;
 
-/** The files that `deno publish` would publish. */
+/**
+ * The files that deno.json names for publishing. `deno publish --dry-run` can't tell: in Deno
+ * 2.9.11, it first downloads a version of the program `jsr` that a registry may lack.
+ */
 async function publishedFiles(): Promise<string[]> {
-  const { success, stdout, stderr } = await outcomeOf(
-    ["publish", "--dry-run", "--allow-dirty", "--no-check"],
-    { env: { NO_COLOR: "1" } },
-  );
-  assert(success, stderr);
-  const names = `${stdout}${stderr}`.matchAll(/^ +file:\/\/(.*) \(.*B\)$/gm);
-  return Array.from(names, ([, path = ""]) => decodeURIComponent(path))
-    .map((path) => path.slice(ROOT.length));
+  const { publish } = JSON.parse(Deno.readTextFileSync(`${ROOT}deno.json`));
+  const patterns = publish.include.map((path: string) => `:(glob)${path}`);
+  const names = await outputOf(["ls-files", ...patterns], { command: "git" });
+  return names.trim().split("\n");
 }
 
 /** Names the packages that a module imports as JSR does, which has no import map. */
@@ -53,8 +52,19 @@ function published(module: string): string {
   );
 }
 
+needs(CLUSTER_NEEDS, "publish: the exports have no slow types", async (t) => {
+  const rule = [
+    "--rules-tags=",
+    "--rules-include=no-slow-types",
+    "--rules-exclude=",
+  ];
+  const outcome = await outcomeOf(["lint", ...rule, "mod.ts"]);
+  if (await cannotFetch(t, outcome)) return;
+  assertEquals(outcome.code, 0);
+});
+
 needs(
-  CLUSTER_NEEDS,
+  [...CLUSTER_NEEDS, "git"],
   "publish: the client and startNode work when they are loaded from JSR",
   async (t) => {
     const files = await publishedFiles();
