@@ -293,6 +293,13 @@ export class Http2Connection<Owner> {
     stream.receiveWindow = windowBytes;
   }
 
+  /** Renews the window of the whole connection, if the peer has used any of it. */
+  renewWindow(): void {
+    if (this.#hasFailed || this.#receiveWindow >= this.windowBytes) return;
+    this.#output.windowUpdate(0, this.windowBytes - this.#receiveWindow);
+    this.#receiveWindow = this.windowBytes;
+  }
+
   #fail(code: number, reason: string): void {
     this.#hasFailed = true;
     this.#output.goAway(this.#isServer ? this.#ids.last : 0, code);
@@ -347,10 +354,7 @@ export class Http2Connection<Owner> {
     this.#receiveWindow -= payload.length;
     // The window of the whole connection is renewed as soon as half of it is used, even for paused
     // streams. So no frame can exceed it, and there is nothing to check.
-    if (this.#receiveWindow < this.windowBytes / 2) {
-      this.#output.windowUpdate(0, this.windowBytes - this.#receiveWindow);
-      this.#receiveWindow = this.windowBytes;
-    }
+    if (this.#receiveWindow < this.windowBytes / 2) this.renewWindow();
     const data = (flags & frame.PADDED) === 0
       ? payload
       : frame.unpadded(payload);
