@@ -30,14 +30,14 @@ console.log(entries.map((entry) => \`\${entry.key}=\${entry.text()}\`).join());
 `;
 
 /**
- * The files that deno.json names for publishing. `deno publish --dry-run` can't tell: in Deno
- * 2.9.11, it first downloads a version of the program `jsr` that a registry may lack.
+ * deno.json, and the files that it names for publishing. `deno publish --dry-run` can't tell: in
+ * Deno 2.9.11, it first downloads a version of the program `jsr` that a registry may lack.
  */
 async function publishedFiles(): Promise<string[]> {
   const { publish } = JSON.parse(Deno.readTextFileSync(`${ROOT}deno.json`));
   const patterns = publish.include.map((path: string) => `:(glob)${path}`);
   const names = await outputOf(["ls-files", ...patterns], { command: "git" });
-  return names.trim().split("\n");
+  return ["deno.json", ...names.trim().split("\n")];
 }
 
 /** Names the packages that a module imports as JSR does, which has no import map. */
@@ -64,7 +64,7 @@ needs(CLUSTER_NEEDS, "publish: the exports have no slow types", async (t) => {
 });
 
 needs(
-  [...CLUSTER_NEEDS, "git"],
+  CLUSTER_NEEDS,
   "publish: the client and startNode work when they are loaded from JSR",
   async (t) => {
     const files = await publishedFiles();

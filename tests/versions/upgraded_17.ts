@@ -16,7 +16,10 @@ import { commitSearch, notesOf } from "./version_17.ts";
 
 const PATIENT = { timeoutMs: 60_000 };
 const HALTED = { ...PATIENT, database: "halted" };
-/** More than two steps convert: a new leader may propose a step before it has replayed the first. */
+/**
+ * More notes than two steps convert, because a new leader may propose a step before it has replayed
+ * the first one.
+ */
 const NOTES_OF_HALTED = 1100;
 
 function countOf(kv: Client, search: string): Promise<number> {

@@ -262,7 +262,7 @@ export async function checkVersion17(cluster: TestCluster): Promise<void> {
   await checkJobs(kv);
 }
 
-/** Only for a data directory, because the history of a restored database begins with the restore. */
+/** Only for a data directory, because a restored database has no history before its restore. */
 export async function checkCreationTime(cluster: TestCluster): Promise<void> {
   await using kv = await connect(cluster.addresses, YOUNG);
   const { oldestMs } = await new History(kv).bounds({ prefix: "" });
