@@ -257,7 +257,7 @@ async function makeStreamingCalls(
   const heard = Promise.withResolvers<void>();
   await cancelled.enqueue("");
   await using _listener = await cancelled.listen(async ({ id }, { signal }) => {
-    // A listener hears of another client's cancel only through its stream.
+    // Another client cancels the job, so the node must tell the listener on its stream.
     await other.prefix("bob/").queue("cancelled").cancel(id);
     await aborted(signal);
     heard.resolve();
