@@ -49,6 +49,9 @@ export const NODE_VARIABLES: Readonly<Record<string, string>> = {
  * - `concurrent-*-max-threads` gives each optimizer one thread. With more, the compilers of new
  *   nodes take all cores of a small machine, and calls wait for tens of milliseconds. Less inlining
  *   would shorten the compilations, too, but makes warm nodes no faster, and some bulk work slower.
+ * - `no-maglev-destroy-on-background` frees the memory of each of Maglev's jobs when it ends. In V8
+ *   15.8, Maglev's thread would free it only once no other job waits. On a busy machine, a new node
+ *   would then grow by 150 MB, which the allocator keeps.
  */
 export const NODE_V8_FLAGS: string = V8_FLAGS.trim();
 
