@@ -8,8 +8,8 @@
  * 3. If the transaction has read the record, `replacement.ts` checks that the put loses no TTL,
  *    lease or unknown field by accident. `tx.put` adds the write to the transaction.
  *
- * Each write passes its promise to `tx.run.track`, so that the commit waits for the write even if
- * the program doesn't.
+ * The commit waits for each write, even if the program doesn't
+ * (`../transactions/unawaited_calls.ts`).
  *
  * @module
  */
@@ -109,7 +109,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
           return this.#putLater(key, checked, { ...expiry, keepTtl });
         }
         // Later reads must see this put at once, so a late refusal fails the whole transaction.
-        if (isPromise(check)) this.#tx.run.track(check);
+        if (isPromise(check)) this.#track(check);
         this.#tx.put(key, stored.text, expiry);
         return { value: stored.output };
       },
@@ -175,7 +175,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
       const { prefix } = this.#definition.format;
       return this.update(key, patching({ key, prefix }, fields), options);
     } catch (error) {
-      return this.#tx.run.track(Promise.reject(error));
+      return this.#track(Promise.reject(error));
     }
   }
 
@@ -186,7 +186,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
       checkOneArgument("delete", arguments.length);
       await this.#tx.inOrder(key, () => this.#tx.delete(key));
     };
-    return this.#tx.run.track(deleteOne());
+    return this.#track(deleteOne());
   }
 
   /** Deletes the records with these keys. */
@@ -199,7 +199,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
         keys.map((key) => tx.inOrder(key, () => tx.delete(key))),
       );
     };
-    return tx.run.track(deleteAll());
+    return this.#track(deleteAll());
   }
 
   /** Deletes all records in a `{ prefix }` or `{ range }`, like `Tx.deleteRange`. */
@@ -208,7 +208,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
       checkOneArgument("deleteRange", arguments.length);
       await this.#tx.clearInOrder(keys);
     };
-    return this.#tx.run.track(deleteAll());
+    return this.#track(deleteAll());
   }
 
   /**
@@ -235,7 +235,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
       const own = { ...options };
       return this.#inOrder(key, () => write(stored, own));
     } catch (error) {
-      return this.#tx.run.track(Promise.reject(error));
+      return this.#track(Promise.reject(error));
     }
   }
 
@@ -244,7 +244,11 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
     key: string,
     write: () => Result | Promise<Result>,
   ): Promise<Result> {
-    return this.#tx.run.track(this.#tx.inOrder(key, write));
+    return this.#track(this.#tx.inOrder(key, write));
+  }
+
+  #track<Result>(write: Promise<Result>): Promise<Result> {
+    return this.#tx.run.unawaited.trackWrite(write);
   }
 
   #checkReplacement(put: Replacement): void | Promise<void> {

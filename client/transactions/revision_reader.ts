@@ -238,7 +238,11 @@ export class RevisionReader {
     // Other views must not get totals that include the writes of this run.
     const sharesTotals = scan.filter.hasTotals && ignored.length === 0;
     if (!this.#run.shared || !sharesTotals) return yield* candidates;
-    const hasScanned = yield* this.#run.shared.totals(scan, candidates);
+    const hasScanned = yield* this.#run.shared.totals(
+      scan,
+      candidates,
+      this.#observe,
+    );
     if (hasScanned) return;
     const { listed = [], queried = [] } = readsOfTotals(scan);
     this.#recorded.ranges.push(...listed);

@@ -49,11 +49,12 @@ export interface SharedReader
    * Completes the _totals_ of a scan, the counts and sums that the scan's filter collects. If
    * another view or the last run has these totals, it adds them to the filter, and returns false.
    * Otherwise, it yields the `candidates`, the records that the scan returns, and then returns
-   * true. The caller adds these records to the filter.
+   * true. The caller adds these records to the filter. `observe` gets the wait for the totals.
    */
   totals(
     scan: Scan,
     candidates: AsyncIterable<Match>,
+    observe: <Result>(wait: Promise<Result>) => Promise<Result>,
   ): AsyncGenerator<Match, boolean>;
 }
 
