@@ -183,6 +183,10 @@ Deno.test("csv_records: a refused amount names the option for its unit", async (
     /^2: v .*--unit '\$'/,
   ]]);
   assertEquals(await converted({ number: ["v"], unit: ["$"] }, ["$5"]), ["5"]);
+  await assertRefused(csv({ number: ["v"], unit: ["$"] }), [
+    ["id,v\n1,$-", /^2: v is not a plain number\. If the file .*--null/],
+    ["id,v\n1,€5", /^2: v .*--unit/],
+  ]);
 });
 
 Deno.test("csv_records: an empty cell leaves an optional field out", async () => {
