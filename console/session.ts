@@ -3,22 +3,22 @@
  * signs out in any tab.
  *
  * A token can outlive its page: in a duplicated tab, in a tab that shows another site for now, and
- * in a page that the browser keeps for its Back button. So each sign-out writes a new random _mark_
- * to `localStorage`, which all tabs share. A tab uses its token only while the mark is the same as
+ * in a page that the browser keeps for its Back button. So each sign-out writes a new random nonce
+ * to `localStorage`, which all tabs share. A tab uses its token only while the nonce is the same as
  * at its sign-in. Each tab then logs its own token out at the nodes (`sign_out.ts`).
  *
  * @module
  */
 
-const MARK = "signedOut";
+const NONCE = "signedOut";
 
-function currentMark(): string {
-  return localStorage.getItem(MARK) ?? "";
+function currentNonce(): string {
+  return localStorage.getItem(NONCE) ?? "";
 }
 
 /** Empty without a login. */
 function currentToken(): string {
-  if (sessionStorage.getItem(MARK) !== currentMark()) sessionStorage.clear();
+  if (sessionStorage.getItem(NONCE) !== currentNonce()) sessionStorage.clear();
   return sessionStorage.getItem("token") ?? "";
 }
 
@@ -34,11 +34,11 @@ export const session = {
   begin(user: string, token: string): void {
     sessionStorage.setItem("user", user);
     sessionStorage.setItem("token", token);
-    sessionStorage.setItem(MARK, currentMark());
+    sessionStorage.setItem(NONCE, currentNonce());
   },
   end(): void {
     sessionStorage.clear();
-    localStorage.setItem(MARK, String(Math.random()));
+    localStorage.setItem(NONCE, String(Math.random()));
   },
   /** Calls `listener` when the login of this page has been ended or replaced elsewhere. */
   onOutdated(listener: () => void): void {

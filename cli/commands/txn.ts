@@ -68,15 +68,15 @@ const FLAGS = {
 };
 
 /** An operation of a transaction, and the definition that reports its result. */
-interface Step {
+interface ParsedOperation {
   readonly operation: Operation;
   readonly definition: TxnOperation;
 }
 
 interface Clauses {
   readonly if: Compare[];
-  readonly then: Step[];
-  readonly else: Step[];
+  readonly then: ParsedOperation[];
+  readonly else: ParsedOperation[];
 }
 
 export const txn = command({
@@ -116,9 +116,9 @@ export const txn = command({
         then: clauses.then.map(({ operation }) => operation),
         else: clauses.else.map(({ operation }) => operation),
       });
-    const steps = succeeded ? clauses.then : clauses.else;
+    const parsed = succeeded ? clauses.then : clauses.else;
     const reports = results.flatMap((result, at) =>
-      steps[at]?.definition.report(result) ?? []
+      parsed[at]?.definition.report(result) ?? []
     );
     const outcome = succeeded ? green("done") : yellow("condition not met");
     await cli.print(
@@ -258,7 +258,7 @@ function compared(attribute: string, text: string) {
 const WORD_REGEXP = /"(?:[^"\\]|\\.)*"(?!\S)|\S+/gs;
 
 /** @throws {UsageError} which quotes the operation. */
-export function parseOperation(text: string): Step {
+export function parseOperation(text: string): ParsedOperation {
   return within(`operation ${text}`, () => {
     const [name = "", ...tokens] = text.match(WORD_REGEXP) ?? [];
     const problem = name

@@ -1,5 +1,5 @@
 /**
- * The options of the calls on keys. The tables at the end give each option a _kind_, such as
+ * The options of the calls on keys. The tables at the end give each option a kind, such as
  * "integer", by which `checkOptions` (`../calls/arguments.ts`) checks its value at run time.
  *
  * @module

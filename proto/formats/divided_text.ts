@@ -1,7 +1,7 @@
 /**
  * The form in which a search (`search.ts`) reads texts: the letters of all parts (`words.ts`)
- * without anything between them, and a byte of _marks_ for each code unit. However a record and a
- * search divide a name, its letters are the same. So `indexOf` finds the places, and the marks
+ * without anything between them, and a byte of flags for each code unit. However a record and a
+ * search divide a name, its letters are the same. So `indexOf` finds the places, and the flags
  * decide. The form is compact enough for a node to remember it for a huge text.
  *
  * @module
@@ -13,11 +13,11 @@ import { type Part, PartReader, SUFFIXES, textOfContent } from "./words.ts";
 
 export interface DividedText {
   readonly letters: string;
-  readonly marks: Uint8Array;
+  readonly flags: Uint8Array;
 }
 
-/** The bits of a mark. The last code unit of a part has all but `first`. */
-export const MARK = { first: 1, last: 2, joined: 4, suffix: 8 | 16 } as const;
+/** The flags of a code unit. The last code unit of a part has all but `first`. */
+export const FLAG = { first: 1, last: 2, joined: 4, suffix: 8 | 16 } as const;
 const SUFFIX_SHIFT = 3;
 /** Each piece but the last has at least this length, which no phrase of a search can reach. */
 export const DIVIDED_PIECE_LENGTH = 65_536;
@@ -34,14 +34,14 @@ const END_OF_TEXT: Part = {
 
 export function dividedTextOf(parts: readonly Part[]): DividedText {
   const letters = parts.map((part) => part.letters).join("");
-  const marks = new Uint8Array(letters.length);
+  const flags = new Uint8Array(letters.length);
   let end = 0;
   for (const { letters: { length }, suffix, isJoined } of parts) {
-    marks[end] = MARK.first;
-    marks[(end += length) - 1]! |= MARK.last | (isJoined ? MARK.joined : 0) |
+    flags[end] = FLAG.first;
+    flags[(end += length) - 1]! |= FLAG.last | (isJoined ? FLAG.joined : 0) |
       SUFFIXES.indexOf(suffix) << SUFFIX_SHIFT;
   }
-  return { letters, marks };
+  return { letters, flags };
 }
 
 /** Where two pieces meet: up to `length` code units of each. */
@@ -51,10 +51,10 @@ export function seamOf(
 ): DividedText {
   const letters = before.letters.slice(-length) +
     after.letters.slice(0, length);
-  const marks = new Uint8Array(letters.length);
-  marks.set(before.marks.subarray(-length));
-  marks.set(after.marks.subarray(0, length), length);
-  return { letters, marks };
+  const flags = new Uint8Array(letters.length);
+  flags.set(before.flags.subarray(-length));
+  flags.set(after.flags.subarray(0, length), length);
+  return { letters, flags };
 }
 
 /** The texts at some paths of a record, in pieces. Yields nothing where the work must pause. */

@@ -1,5 +1,5 @@
 /**
- * The _kind_ of a stored record in an index, as a text: all that the store can tell about whether a
+ * The kind of a stored record in an index, as a text: all that the store can tell about whether a
  * read would change the record's entries (`client/collections/agreement.ts`).
  *
  * ```text

@@ -76,8 +76,7 @@ export function* reserveDelete(
   if (indexes === null) return undefined;
   const stored = yield* indexUpkeep.parseStored(record, { indexes, meter });
   for (const [at, tuples] of stored.tuples.entries()) {
-    // The _kind_ of a doubt is a text with the record's version and gaps. `kinds` has one for each
-    // index, or null if the record is no doubt there. A doubt always counts as disk space.
+    // A doubt always counts as disk space.
     const doubt = doubtBytes(key, stored.doubtKinds[at]);
     budget.reserveDeleteRoom(doubt);
     if (isUnindexable(tuples)) continue;

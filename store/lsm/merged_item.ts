@@ -1,8 +1,7 @@
 /**
- * Joins the items that several layers have for one key, for a merge (`merge.ts`). An _item_ has the
- * key's versions in one layer, the older ones in _overflow pages_ (`layer.ts`). The versions behind
- * the _horizon_, which nobody can read any more, are dropped. Overflow pages that lose no version
- * are taken over without being read.
+ * Joins the items that several layers have for one key, for a merge (`merge.ts`). The versions
+ * behind the horizon are dropped. Overflow pages that lose no version are taken over without being
+ * read.
  *
  * @module
  */

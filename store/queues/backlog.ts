@@ -1,7 +1,7 @@
 /**
  * The ready messages from which one hand-out chooses: the messages of one queue (`QueueBacklog`),
  * or the messages of all tenants of a declaration (`tenant_backlog.ts`). A backlog is a cursor over
- * the _heads_ of these messages, the parts that stay in memory (`head.ts`).
+ * the heads of these messages (`head.ts`).
  *
  * A _suspect_ is a message that may be what crashes its listeners, and so waits to run alone on a
  * listener that holds no other message.

@@ -1,8 +1,7 @@
 /**
  * Chooses the messages that a request cancels, promotes, drops, retries or clears: one message, or
  * one page of the messages that existed when the client began. `ChangeMessagesRequest` in
- * `proto/kvstore.proto` explains these actions, and `messages.ts` the states of a message. A
- * message's _head_ is its small, changing part, which stays in memory (`head.ts`).
+ * `proto/kvstore.proto` explains these actions, and `messages.ts` the states of a message.
  *
  * In log entries with the rule `cancelsEveryState`, a cancel applies to a message in any state, and
  * a cancel of all messages applies to the running ones, too. In older entries, both apply only to

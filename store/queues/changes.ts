@@ -1,8 +1,7 @@
 /**
  * Remembers what the current log entry has done to queues. At its end, the store hands out messages
  * only in these queues, so that idle queues cost nothing. It also notifies an observer of each
- * message that a program waits for. The _head_ of a message is its small, changing part, which
- * stays in memory (`head.ts`).
+ * message that a program waits for.
  *
  * @module
  */

@@ -1,6 +1,6 @@
 /**
- * The head of a message: the small, changing part that stays in memory. This module says how heads
- * are sorted in each state, and what else follows from a head alone.
+ * The _head_ of a message: the small, changing part that stays in memory. This module says how
+ * heads are sorted in each state, and what else follows from a head alone.
  *
  * `MessageHead` in `proto/entry.proto` explains the fields, and `messages.ts` the states. A
  * message's "turn" is a number from the store's sequence, by which most orders in `ORDER` sort

@@ -1,7 +1,6 @@
 /**
- * The heads of all messages of a store. A _head_ (`head.ts`) is the small, changing part of a
- * message that stays in memory, such as its state and its due time. The _body_, with the payload,
- * and the _note_, with what handlers have reported, stay on disk.
+ * The heads (`head.ts`) of all messages of a store. Their bodies and notes stay on disk
+ * (`whole_message.ts`).
  *
  * This module _files_ each head: it adds the head to the sorted sets and the counts that the head's
  * fields call for, in the index of its queue (`queue_index.ts`) and in the timers of all queues. A

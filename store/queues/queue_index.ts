@@ -3,7 +3,6 @@
  * operation takes at most logarithmic time. Everything here follows from the heads of the messages,
  * so a replica that loads the heads from its disk gets the same answers as the others.
  *
- * - A _head_ is the small, changing part of a message, without its payload (`head.ts`).
  * - A message's _turn_ is a number from the store's sequence. It sorts the ready messages of one
  *   priority, and the messages that have ended.
  * - A _suspect_ is a message whose listeners were lost so often that it may be what crashes them.

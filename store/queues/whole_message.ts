@@ -1,6 +1,6 @@
 /**
  * A message as programs see it, put together from the three parts that `message_index.ts` stores.
- * The _head_ has the state, and is also in memory. The _body_ has the value and the options, and
+ * The head has the state, and is also in memory. The _body_ has the value and the options, and
  * the _note_ has the errors, the progress and the result.
  *
  * @module
