@@ -2374,8 +2374,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "swap-refused",
-    seed: 3,
-    options: "--groups 1 --indexes",
+    test: "tests/store/indexes/index_model_test.ts",
     what: "a transaction can't swap two unique values",
     file: "store/indexes/write_check.ts",
     find: "if (this.#puts.has(key) ||",
@@ -2580,8 +2579,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "discarded-id-used-again",
-    seed: 43,
-    options: "--groups 1 --indexes",
+    test: "tests/store/indexes/index_model_test.ts",
     what: "a new index takes over the entries that a dropped index has left",
     file: "store/indexes/lifecycle.ts",
     find: "used.has(id) || this.#discarded.has(id)",
@@ -2589,8 +2587,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "comparison-ignores-record",
-    seed: 13,
-    options: "--groups 1 --indexes",
+    test: "tests/store/indexes/index_model_test.ts",
     what: "a change of a field without an index is no conflict for a query",
     file: "store/reads/index_query.ts",
     find: "modRevision <= queried.revision && left-- > 0",
@@ -2598,8 +2595,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "reverse-cursor-ignored",
-    seed: 13,
-    options: "--groups 1 --indexes",
+    test: "tests/store/indexes/index_model_test.ts",
     what: "a descending query begins again at each page",
     file: "proto/formats/index_selection.ts",
     find: "this.reverse ? from : to;",
