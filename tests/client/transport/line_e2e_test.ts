@@ -158,7 +158,10 @@ clusterTest(
     proxy.pause();
     const calls = Object.values(BURSTS).flatMap((burst) => burst(kv));
     const errors = errorsOf([putErrors, ...calls]);
-    const late = delay(1.8 * TIMEOUT_MS, [], { ref: false });
+    // So many errors can block the event loop past this time, and the client skips its next check
+    // of deadlines after such a pause. So the second timer begins only when the first has fired.
+    const late = delay(1.7 * TIMEOUT_MS, undefined, { ref: false })
+      .then(() => delay(0.1 * TIMEOUT_MS, [], { ref: false }));
     assertGreater((await Promise.race([errors, late])).length, 0);
     proxy.resume();
   },
