@@ -117,12 +117,12 @@ function typedJson(
   if (text === "" || style.null?.includes(text)) return "null";
   const { read, form } = READERS[type], json = read(text, style);
   if (json) return json;
-  const unit =
-    type === "number" && !style.unit?.some((one) => text.includes(one))
-      ? " If it has a currency or another unit, name that, as in --unit '$' or --unit EUR."
-      : "";
+  const hasNamedUnit = style.unit?.some((unit) => text.includes(unit));
+  const advice = type === "number" && !hasNamedUnit
+    ? " If it has a currency or another unit, name that, as in --unit '$' or --unit EUR."
+    : "";
   throw new CommandError(
-    `is not ${form}.${unit} If the file has a word for null, pass it as --null TEXT`,
+    `is not ${form}.${advice} If the file has a word for null, pass it as --null TEXT`,
   );
 }
 

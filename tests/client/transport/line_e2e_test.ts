@@ -158,8 +158,8 @@ clusterTest(
     proxy.pause();
     const calls = Object.values(BURSTS).flatMap((burst) => burst(kv));
     const errors = errorsOf([putErrors, ...calls]);
-    // So many errors can block the event loop past this time, and the client skips its next check
-    // of deadlines after such a pause. So the second timer begins only when the first has fired.
+    // The errors of these calls can block the event loop past the first delay. After such a pause,
+    // the client skips one check of its deadlines, so a second delay waits for the next check.
     const late = delay(1.7 * TIMEOUT_MS, undefined, { ref: false })
       .then(() => delay(0.1 * TIMEOUT_MS, [], { ref: false }));
     assertGreater((await Promise.race([errors, late])).length, 0);
