@@ -99,6 +99,8 @@ export class UnawaitedCalls {
    */
   async finishReads(): Promise<void> {
     this.close();
+    // A write may have begun in the microtasks since `finishWrites`.
+    if (this.#writes.size > 0) await this.finishWrites();
     // A read that needs no request, or hasn't sent it yet, consists only of microtasks.
     await new Promise<void>((resolve) => setImmediate(resolve));
     while (this.#reads.size > 0 && this.#lateError === undefined) {

@@ -1,8 +1,8 @@
 /** A forgotten `await` loses no write of a transaction or a job, and freezes no live view. */
 
-import { assertEquals, assertStringIncludes } from "@std/assert";
+import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import { z } from "zod";
-import type { Client, Tx } from "../../../client/client.ts";
+import { type Client, DkvError, type Tx } from "../../../client/client.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { clientSteps, rejectsWith } from "../helpers.ts";
 import { Viewer } from "../live/helpers.ts";
@@ -87,6 +87,26 @@ clientSteps("unawaited calls", {
         tx.put("order/2", "plum");
       },
     });
+  },
+
+  async "an invalid write fails the transaction in any microtask after the return"(
+    kv,
+  ) {
+    const stock = stockOf(kv);
+    for (let microtasks = 0; microtasks < 20; microtasks++) {
+      const putLater = async (tx: Tx) => {
+        for (let left = microtasks; left > 0; left--) await null;
+        const put = stock.in(tx).put("pear", { left: "invalid" } as never);
+        // A `catch` within the transaction would count as the program's handling of the error.
+        Promise.prototype.then.call(put, null, () => {});
+      };
+      const transaction = kv.transaction((tx) => {
+        tx.put("order/1", "pear");
+        void putLater(tx);
+      });
+      await assertRejects(() => transaction, DkvError);
+    }
+    assertEquals(await kv.get("order/1"), null);
   },
 
   async "a read that the function no longer needs doesn't fail it"(kv) {
