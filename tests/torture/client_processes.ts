@@ -37,7 +37,8 @@ const BOUND = 2;
 const PAUSE_MS_MAX = 80;
 /** The maximum uncertainty of the difference between the clocks. */
 const UNCERTAINTY_MS_MAX = 20;
-const PINGS_MAX = 50;
+/** After this many pings, any uncertainty below the maximum is enough. */
+const PINGS_USUAL_MAX = 50;
 const START_MS_MAX = 20_000;
 /**
  * How often workers switch to new keys. The search needs a limited number of operations per key.
@@ -249,14 +250,17 @@ class Worker {
   async synchronize(): Promise<void> {
     const late = () => new Error(`${this.name} doesn't respond`);
     const limit = { timeoutMs: START_MS_MAX, signal: undefined, late };
-    for (let pings = 0; pings < PINGS_MAX; pings++) {
+    // While the nodes and the other workers start, all round trips may be slow for some seconds.
+    let endMs = Infinity;
+    for (let pings = 1; performance.now() < endMs; pings++) {
       const pong = new Promise<void>((resolve) => this.#onPong = resolve);
       this.ping();
       await withTimeout(Promise.race([pong, this.#ended]), limit);
       assert(this.failure === null && !this.#killed, `${this.failure}`);
       // The first round trip includes the start of the process, so it is too long to be useful.
-      const enough = this.#clock.uncertaintyMs < UNCERTAINTY_MS_MAX / 10;
-      if (pings > 5 && enough) break;
+      const wantedMs = UNCERTAINTY_MS_MAX / (pings < PINGS_USUAL_MAX ? 10 : 1);
+      if (pings > 6 && this.#clock.uncertaintyMs < wantedMs) break;
+      if (pings === PINGS_USUAL_MAX) endMs = performance.now() + START_MS_MAX;
     }
     this.isSynchronized = true;
     const { uncertaintyMs } = this.#clock;
