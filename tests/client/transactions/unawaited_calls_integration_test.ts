@@ -4,7 +4,7 @@ import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import { z } from "zod";
 import { type Client, DkvError, type Tx } from "../../../client/client.ts";
 import { eventually } from "../../harness/cluster.ts";
-import { clientSteps, rejectsWith } from "../helpers.ts";
+import { clientSteps, keysOf, rejectsWith } from "../helpers.ts";
 import { Viewer } from "../live/helpers.ts";
 
 const Stock = z.object({ left: z.number() });
@@ -141,6 +141,24 @@ clientSteps("unawaited calls", {
       assertEquals(await first.results[1]!.answer, expected);
       assertEquals(await second.results[1]!.answer, expected);
     }
+  },
+
+  async "a call that follows an unawaited read ends a live view"(kv) {
+    await using view = kv.live((tx) => {
+      tx.get("stock/pear").then(() => tx.get("price/pear")).catch(() => {});
+    });
+    await rejectsWith("CANCELLED", view.next());
+  },
+
+  async "a call after other work throws, and doesn't delay the commit"(kv) {
+    const work = Promise.withResolvers<void>();
+    const { late } = await kv.transaction((tx) => {
+      tx.put("order/1", "pear");
+      return { late: work.promise.then(() => tx.put("order/2", "plum")) };
+    });
+    work.resolve();
+    await rejectsWith("CANCELLED", late);
+    assertEquals(await keysOf(kv, "order/"), ["order/1"]);
   },
 
   async "a job waits for the transaction that its handler hasn't awaited"(kv) {
