@@ -58,6 +58,34 @@ async function untilCompacted(kv: Keyspace, key: string): Promise<void> {
   );
 }
 
+/**
+ * Yields the values of an iterator over the writes that `open` makes after the revision `since`. On
+ * a busy machine, these writes outlast the history, so a guard holds that revision meanwhile. The
+ * guard ends before the first value, after a compaction of `clock` has given the iterator's own
+ * hold time to arrive.
+ */
+async function* guarded(
+  { kv, clock }: { kv: Keyspace; clock: Keyspace },
+  open: (since: number) => Promise<AsyncIterableIterator<unknown>>,
+): AsyncGenerator<unknown> {
+  const { revision } = await kv.put("mark", "");
+  const requests = requestsOf(kv);
+  const { endpoints } = requests.shards.at(requests.shardHashOf("mark"));
+  const state = { range: ALL_KEYS, revision, isPast: true };
+  const guard = new HistoryHold(endpoints, state);
+  await guard.confirm({});
+  const values = await open(revision);
+  try {
+    const first = await values.next();
+    await untilCompacted(clock, "mark");
+    guard.release();
+    yield first.value;
+    yield* values;
+  } finally {
+    await values.return?.();
+  }
+}
+
 clusterTest(
   "history hold: slow iterators keep their revisions through a split, until they end",
   SHORT,
@@ -70,29 +98,19 @@ clusterTest(
         kv.collection("user/", undefined, { indexes }).by("plan").list({
           equals: "free",
         }),
-      async *versions(kv: Keyspace) {
-        // This list keeps the first versions while the others are written.
-        const guard = kv.list({ prefix: "user/" });
-        await guard.next();
-        await Promise.all(
-          Array.from({ length: RECORDS }, () => kv.put("hot", "")),
-        );
-        const versions = new History(kv).versions("hot");
-        try {
-          const first = await versions.next();
-          await untilCompacted(admin, "mark");
-          await guard.return();
-          yield first.value;
-          yield* versions;
-        } finally {
-          await versions.return();
-        }
-      },
-      async *diff(kv: Keyspace) {
-        const { revision: since } = await kv.put("mark", "");
-        await kv.deleteRange({ prefix: "user/" });
-        yield* (await new History(kv).diff({ prefix: "user/", since })).list();
-      },
+      versions: (kv: Keyspace) =>
+        guarded({ kv, clock: admin }, async () => {
+          await Promise.all(
+            Array.from({ length: RECORDS }, () => kv.put("hot", "")),
+          );
+          return new History(kv).versions("hot");
+        }),
+      diff: (kv: Keyspace) =>
+        guarded({ kv, clock: admin }, async (since) => {
+          await kv.deleteRange({ prefix: "user/" });
+          return (await new History(kv).diff({ prefix: "user/", since }))
+            .list();
+        }),
     };
     // Each kind has its own database, where no other hold can help. The split parts the two
     // tenants.
