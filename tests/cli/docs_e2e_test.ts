@@ -46,7 +46,6 @@ terminalTest(
 terminalTest("cli: the commands in docs/import.md move the data", async () => {
   await using cluster = await TestCluster.start(ONE_NODE);
   await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
-  await kv.databases.create("copy");
   await kv.put("greeting", "hello");
   // These files imitate a spreadsheet and the output of psql.
   const guests = "id,zip,age,visits,born\n8,0150,31,2,1995-12-25\n";
