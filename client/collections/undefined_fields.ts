@@ -25,9 +25,9 @@ import { snapshotOf } from "./snapshot.ts";
 import type { OldVersions } from "./unknown_fields.ts";
 
 /**
- * Refuses a `value` that lacks a stored top-level field. `unknown_fields.ts` decides about the
- * fields that the schema of a valid record doesn't know. A nested object may lack known fields,
- * because it replaces the stored object.
+ * Refuses a `value` that is missing, or lacks a stored top-level field. `unknown_fields.ts` decides
+ * about the fields that the schema of a valid record doesn't know. A nested object may lack known
+ * fields, because it replaces the stored object.
  *
  * @throws {InvalidValueError}
  * @internal
@@ -36,6 +36,13 @@ export function checkNoneLeftOut(
   { place, stored, accepted }: OldVersions & { readonly place: ValuePlace },
   { value, isMigration }: { value: unknown; isMigration: boolean },
 ): void {
+  if (value === undefined) {
+    throw new InvalidValueError(place, {
+      problem: "can't be replaced",
+      issues: [{ message: "the function has returned nothing" }],
+      advice: "return the new value, even if the function changes its argument",
+    });
+  }
   if (!isPlainObject(stored) || !hasFields(value)) return;
   const shown = Object(accepted ? accepted.value : stored);
   // An instance of a class may have a getter for a field.
@@ -57,7 +64,6 @@ export function checkNoneLeftOut(
 
 /** The paths of the `undefined` parts of a value, which may be deep or cyclic. @internal */
 export function undefinedParts(value: unknown): Path[] {
-  if (value === undefined) return [[]];
   const found: Path[] = [];
   /** The containers from the value down to the present part, each with its unvisited members. */
   const open: { part: unknown; members: [string | number, unknown][] }[] = [];

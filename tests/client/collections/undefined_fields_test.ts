@@ -1,7 +1,8 @@
 /** What `undefined` does in updates and migrations. `schema_rules.ts` has each library. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertRejects } from "@std/assert";
 import { z } from "zod";
+import { InvalidValueError } from "../../../client/collections/invalid_value.ts";
 import { unchecked } from "../../../client/collections/schema.ts";
 import { undefinedParts } from "../../../client/collections/undefined_fields.ts";
 import { isRefused, migrate, update } from "./schema_rules.ts";
@@ -75,6 +76,25 @@ Deno.test("undefined fields: a function must return each stored field", async ()
     assertEquals(await rewrite(Counts, setting({ b: undefined }, counts)), {
       constructor: 1,
     });
+  }
+});
+
+Deno.test("undefined fields: the error names a forgotten return", async () => {
+  const fresh = Order.parse({});
+  const schemas = [
+    Order,
+    Order.default(fresh),
+    Order.catch(fresh),
+    unchecked(),
+  ];
+  for (const rewrite of [update, migrate]) {
+    for (const schema of schemas) {
+      await assertRejects(
+        () => rewrite<unknown>(schema, { stored: ORDER, change: () => {} }),
+        InvalidValueError,
+        "the function has returned nothing",
+      );
+    }
   }
 });
 
