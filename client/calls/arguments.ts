@@ -240,6 +240,9 @@ export function checkArgument(
 ): void {
   const [expected, accepts, advice]: KindCheck = KINDS[kind];
   if (accepts(value)) return;
+  if (isPromise(value)) {
+    throw new TypeError(`${name} must be ${expected}, not a promise. Await it`);
+  }
   if (kind === "durations" && Array.isArray(value)) {
     // Names the wrong item. Otherwise the message would say "must be an array …, not an array".
     const at = value.findIndex((ms) => !isFiniteDuration(ms));
@@ -271,9 +274,7 @@ function describeFor(kind: ArgumentKind, value: unknown): string {
   const what = name && name !== "Object"
     ? `an instance of ${name}`
     : "an object that inherits fields";
-  return `${what}. ${
-    isPromise(value) ? "Await it" : "Copy its values into { … }"
-  }`;
+  return `${what}. Copy its values into { … }`;
 }
 
 /** @throws {TypeError} if a key or value is neither text nor a `Uint8Array`. */

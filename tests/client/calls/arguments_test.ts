@@ -1,6 +1,6 @@
 /** Invalid arguments from plain JavaScript fail with a `TypeError` that names the argument. */
 
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { Admin } from "../../../client/admin.ts";
 import { CALL_OPTIONS, checkOptions } from "../../../client/calls/arguments.ts";
 import { Client, Keyspace } from "../../../client/client.ts";
@@ -201,6 +201,22 @@ Deno.test("arguments: an invalid one is named", () =>
     for (const [name, call] of WRONG) {
       const message = await errorOf(() => call(kv));
       assert(message.includes(name), `${call}: ${message}`);
+    }
+  }));
+
+Deno.test("arguments: the error names a forgotten await", () =>
+  withClient(async (kv) => {
+    const promise = Promise.resolve("v") as never;
+    for (
+      const call of [
+        () => kv.put("k", promise),
+        () => kv.get(promise),
+        () => kv.get("k", promise),
+        () => kv.get("k", { revision: promise }),
+        () => kv.queue("mail").enqueue(promise),
+      ]
+    ) {
+      assertMatch(await errorOf(call), /not a promise\. Await it$/);
     }
   }));
 
