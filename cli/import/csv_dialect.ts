@@ -53,6 +53,21 @@ const OPTIONS = {
  * A header of one such name is surely one column: it has no character that could be a delimiter.
  */
 const PLAIN_NAME = /^[\p{L}\p{N}_.-]+$/u;
+/** Programs write this line above a table, so that Excel knows the delimiter in every country. */
+const SEPARATOR_LINE = /^("?)sep=(?<separator>.)\1[\r\n]/;
+
+/** Fills in the flags that the user has left out, if the file begins with Excel's `sep=;`. */
+export function withSeparatorLine<Form extends CsvForm>(
+  head: string,
+  form: Form,
+): Form {
+  const separator = head.match(SEPARATOR_LINE)?.groups?.separator;
+  const [name] = Object.entries(DELIMITERS)
+    .find(([, delimiter]) => delimiter === separator) ?? [];
+  if (name === undefined) return form;
+  const { delimiter = name, "header-line": line = 2 } = form;
+  return { ...form, delimiter, "header-line": line };
+}
 
 /**
  * The names of the columns, from the cells of the header. A column without a name gets the empty

@@ -15,6 +15,7 @@ import {
   type Dialect,
   dialectOf,
   withoutTitle,
+  withSeparatorLine,
 } from "./csv_dialect.ts";
 
 /** Undefined for an empty cell without quotes, and null for a word of `--null`. */
@@ -70,9 +71,11 @@ export async function* readRows(
 ): AsyncGenerator<{ dialect: Dialect; rows: Row[] }, void, undefined> {
   let parser: RowParser | undefined;
   let head = "";
-  const start = () =>
-    (parser = new RowParser(dialectOf(head, options), options))
-      .add(withoutTitle(head, options));
+  const start = () => {
+    const form = withSeparatorLine(head, options);
+    parser = new RowParser(dialectOf(head, form), form);
+    return parser.add(withoutTitle(head, form));
+  };
   for await (const piece of pieces) {
     if (parser !== undefined) yield await parser.add(piece);
     else if ((head += piece).length > HEAD_CHARACTERS_MAX) yield await start();

@@ -42,6 +42,33 @@ Deno.test("csv_records: every dialect gives the same texts", async () => {
   }
 });
 
+Deno.test("csv_records: Excel's first line sep= names the delimiter, and is no header", async () => {
+  for (const delimiter of [",", ";", "\t", "|"]) {
+    for (const first of [`sep=${delimiter}`, `"sep=${delimiter}"`]) {
+      for (const end of ["\n", "\r\n", "\r"]) {
+        const rows = [first, `id${delimiter}v`, `1${delimiter}a`];
+        for (const options of [{}, { key: undefined }, { "header-line": 2 }]) {
+          assertEquals(
+            await recordsOf(csv(options), `\ufeff${rows.join(end)}`),
+            ['3 u/1 {"id":"1","v":"a"}'],
+          );
+        }
+      }
+    }
+  }
+  const numbered = csv({ key: undefined, "header-line": undefined });
+  assertEquals(await recordsOf(numbered, "sep=;\na;b,c\n1;2"), [
+    '3 u/1 {"a":"1","b,c":"2"}',
+  ]);
+  assertEquals(await recordsOf(numbered, "sep=;b\n1;2"), [
+    '2 u/1 {"sep=":"1","b":"2"}',
+  ]);
+  await assertRefused(csv(), [[
+    "sep=;\nid,v\n1,a",
+    /^2: the header has no col/,
+  ]]);
+});
+
 Deno.test("csv_records: cells keep their spaces and lines, and rows their numbers", async () => {
   const text = 'id,__proto__,\r\n1,"a\r\n\r\nb",\r\n2, c ,\r\n';
   const second = '5 u/2 {"id":"2","__proto__":" c "}';
