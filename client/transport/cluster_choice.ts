@@ -66,7 +66,8 @@ export class ClusterChoice {
     }
     if (status.clusterId === "") {
       const text = `${status.nodeId} doesn't know its cluster yet`;
-      throw new DkvError("NO_LEADER", `${text}: ${status.notReady}`);
+      const reason = status.notReady && `: ${status.notReady}`;
+      throw new DkvError("NO_LEADER", text + reason);
     }
     if (status.clusterId !== this.id) throw this.#refusal();
     this.#restoredRevision = status.restoredRevision;
