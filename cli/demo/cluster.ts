@@ -99,7 +99,12 @@ export class DemoCluster {
     writeJson(`${this.#directory}/nodes.json`, { cluster: "demo", nodes });
     await Promise.all(nodes.map(({ id }) => this.launcher.restart(id)));
     for (const node of nodes) {
-      await this.#add({ ...node, client: await this.client([node.address]) });
+      // On a busy machine, the first election can outlast the timeout of `connect`.
+      const client = await this.until(
+        `${node.id} is in the cluster`,
+        () => this.client([node.address]),
+      );
+      await this.#add({ ...node, client });
     }
   }
 
