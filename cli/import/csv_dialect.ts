@@ -53,10 +53,13 @@ const OPTIONS = {
  * A header of one such name is surely one column: it has no character that could be a delimiter.
  */
 const PLAIN_NAME = /^[\p{L}\p{N}_.-]+$/u;
-/** Programs write this line above a table, so that Excel knows the delimiter in every country. */
+/** Some programs write a line such as `sep=;` above the header, to tell Excel the delimiter. */
 const SEPARATOR_LINE = /^("?)sep=(?<separator>.)\1[\r\n]/;
 
-/** Fills in the flags that the user has left out, if the file begins with Excel's `sep=;`. */
+/**
+ * If the file begins with a `sep=` line, `--delimiter` defaults to the delimiter in that line, and
+ * `--header-line` defaults to 2.
+ */
 export function withSeparatorLine<Form extends CsvForm>(
   head: string,
   form: Form,

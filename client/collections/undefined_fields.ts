@@ -25,9 +25,9 @@ import { snapshotOf } from "./snapshot.ts";
 import type { OldVersions } from "./unknown_fields.ts";
 
 /**
- * Refuses a `value` that is missing, or lacks a stored top-level field. `unknown_fields.ts` decides
- * about the fields that the schema of a valid record doesn't know. A nested object may lack known
- * fields, because it replaces the stored object.
+ * Refuses a `value` that is `undefined`, or that lacks a stored top-level field.
+ * `unknown_fields.ts` decides about the fields that the schema of a valid record doesn't know. A
+ * nested object may lack known fields, because it replaces the stored object.
  *
  * @throws {InvalidValueError}
  * @internal
