@@ -37,7 +37,7 @@ const BOUND = 2;
 const PAUSE_MS_MAX = 80;
 /** The maximum uncertainty of the difference between the clocks. */
 const UNCERTAINTY_MS_MAX = 20;
-/** After this many pings, any uncertainty below the maximum is enough. */
+/** After this many pings, `synchronize` accepts any uncertainty below `UNCERTAINTY_MS_MAX`. */
 const PINGS_USUAL_MAX = 50;
 const START_MS_MAX = 20_000;
 /**

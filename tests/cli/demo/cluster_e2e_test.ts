@@ -1,4 +1,4 @@
-/** The start of the demo's private cluster on a slow machine. */
+/** The demo can start its private cluster on a slow machine. */
 
 import { assertEquals } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
@@ -11,7 +11,7 @@ const LATE_MS = 6000;
 
 needs(
   CLUSTER_NEEDS,
-  "demo: waits for a node that is slow after its start",
+  "demo: the demo waits for a new node that responds late",
   async () => {
     const cluster = new DemoCluster(60_000), { launcher } = cluster;
     await using _ = { [Symbol.asyncDispose]: () => cluster.close() };

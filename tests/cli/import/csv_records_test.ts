@@ -42,7 +42,7 @@ Deno.test("csv_records: every dialect gives the same texts", async () => {
   }
 });
 
-Deno.test("csv_records: Excel's first line sep= names the delimiter, and is no header", async () => {
+Deno.test("csv_records: the import takes the delimiter from Excel's sep= line, and the header from the next line", async () => {
   for (const delimiter of [",", ";", "\t", "|"]) {
     for (const first of [`sep=${delimiter}`, `"sep=${delimiter}"`]) {
       for (const end of ["\n", "\r\n", "\r"]) {
@@ -56,7 +56,7 @@ Deno.test("csv_records: Excel's first line sep= names the delimiter, and is no h
       }
     }
   }
-  const numbered = csv({ key: undefined, "header-line": undefined });
+  const numbered = csv({ key: undefined });
   assertEquals(await recordsOf(numbered, "sep=;\na;b,c\n1;2"), [
     '3 u/1 {"a":"1","b,c":"2"}',
   ]);

@@ -59,10 +59,12 @@ async function untilCompacted(kv: Keyspace, key: string): Promise<void> {
 }
 
 /**
- * Yields the values of an iterator over the writes that `open` makes after the revision `since`. On
- * a busy machine, these writes outlast the history, so a guard holds that revision meanwhile. The
- * guard ends before the first value, after a compaction of `clock` has given the iterator's own
- * hold time to arrive.
+ * Yields the values of the iterator that `open` returns. `open` first makes many writes, which can
+ * take longer than `historyMs` on a busy machine. So a second hold, `guard`, keeps the revision
+ * `since` from being compacted.
+ *
+ * Before it yields a value, this function waits for one compaction in the database `clock`, so that
+ * the iterator has time to take its own hold. The function then releases `guard`.
  */
 async function* guarded(
   { kv, clock }: { kv: Keyspace; clock: Keyspace },

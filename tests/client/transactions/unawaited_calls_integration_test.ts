@@ -89,7 +89,7 @@ clientSteps("unawaited calls", {
     });
   },
 
-  async "an invalid write fails the transaction in any microtask after the return"(
+  async "an invalid write fails the transaction, even if the write begins just after the function returns"(
     kv,
   ) {
     const stock = stockOf(kv);
@@ -150,7 +150,9 @@ clientSteps("unawaited calls", {
     await rejectsWith("CANCELLED", view.next());
   },
 
-  async "a call after other work throws, and doesn't delay the commit"(kv) {
+  async "the commit doesn't wait for a callback's other work, and the callback's later write throws"(
+    kv,
+  ) {
     const work = Promise.withResolvers<void>();
     const { late } = await kv.transaction((tx) => {
       tx.put("order/1", "pear");
