@@ -38,6 +38,14 @@ export class Owner {
     return this.#route.find();
   }
 
+  /** See {@linkcode OwnerRoute.follow}. */
+  follow<Result>(
+    options: RetryOptions,
+    call: (owner: Endpoints, left: RetryOptions) => Promise<Result>,
+  ): Promise<Result> {
+    return this.#route.follow(options, call);
+  }
+
   /** See {@linkcode Endpoints.retry}. */
   retry<Result>(
     attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,

@@ -36,7 +36,7 @@ import { Condition } from "../waiting/condition.ts";
 import { backoffMs, isAnswer } from "../transport/retry.ts";
 import type { RetryOptions } from "../transport/endpoints.ts";
 import { closedError, type Connections } from "../transport/connections.ts";
-import { SpareRenewals } from "./spare_renewals.ts";
+import { renewalLimits, type Spare, SpareRenewals } from "./spare_renewals.ts";
 import { inPresentContext } from "../transport/runtime.ts";
 import { continued } from "../transport/timeout.ts";
 
@@ -69,9 +69,9 @@ export interface LeaseStatus {
 
 /** The calls that a {@linkcode Lease} makes. @internal */
 export interface Renewals {
-  keepAlive(lease: bigint, options: CallOptions): Promise<unknown>;
+  keepAlive(lease: bigint, options: RetryOptions): Promise<unknown>;
   /** Makes one further attempt while a renewal has no answer (`spare_renewals.ts`). */
-  sendSpare(lease: bigint, turn: number): Promise<boolean>;
+  sendSpare(spare: Spare): Promise<boolean>;
   revoke(lease: bigint, options: RetryOptions): Promise<void>;
 }
 
@@ -144,9 +144,11 @@ export class Lease implements AsyncDisposable {
     this.id = lease.id;
     this.ttlMs = lease.ttlMs;
     this.#spares = new SpareRenewals({
+      lease: lease.id,
       ttlMs: lease.ttlMs,
-      send: (turn) => calls.sendSpare(lease.id, turn),
+      send: (spare) => calls.sendSpare(spare),
       onRenewed: (sentMs) => this.#renewed(sentMs),
+      onGone: (error) => this.fail(error),
     });
     this.#renewed(lease.sentMs);
   }
@@ -237,9 +239,8 @@ export class Lease implements AsyncDisposable {
     this.#failures = 0;
     this.#refusedMs = Infinity;
     this.#renewals.notify();
-    // After a slow response, the usual pause could outlast the lease.
-    const pauseMs = this.ttlMs * RENEW_SHARE;
-    this.#renewIn(performance.now() - sentMs < pauseMs ? pauseMs : 0);
+    const dueMs = sentMs + this.ttlMs * RENEW_SHARE;
+    this.#renewIn(Math.max(0, dueMs - performance.now()));
     if (this.#hasLocalDeadline) this.#setExpiry();
   }
 
@@ -264,7 +265,7 @@ export class Lease implements AsyncDisposable {
       const timeoutMs = this.#hasLocalDeadline
         ? Math.max(1, this.#expiresMs - sentMs)
         : this.ttlMs;
-      await this.#calls.keepAlive(this.id, { timeoutMs });
+      await this.#calls.keepAlive(this.id, renewalLimits(timeoutMs));
       if (this.#isRenewing) this.#renewed(sentMs);
     } catch (error) {
       if (!this.#isRenewing) return;

@@ -12,7 +12,6 @@ import {
   KEY_VALUE_KEEP_ALIVE,
   KEY_VALUE_REVOKE,
 } from "../../proto/generated/kvstore_client.ts";
-import type { CallOptions } from "../calls/arguments.ts";
 import type { Owner } from "../databases/shard_owner.ts";
 import type { RetryOptions } from "../transport/endpoints.ts";
 import { callOf } from "../transport/endpoint.ts";
@@ -20,7 +19,7 @@ import { toBytes } from "../calls/keys.ts";
 import { errorOf, toInteger } from "../transport/messages.ts";
 import { Lease } from "./lease.ts";
 import type { Requests } from "./requests.ts";
-import { sendSpare } from "./spare_renewals.ts";
+import { sendSpare, type Spare } from "./spare_renewals.ts";
 
 /** @internal */
 export class LeaseCalls {
@@ -64,7 +63,7 @@ export class LeaseCalls {
 
   async keepAlive(
     lease: bigint,
-    options: CallOptions = {},
+    options: RetryOptions = {},
   ): Promise<{ ttlMs: number }> {
     const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
     return await this.owner.retry(async (endpoint, attempt) => {
@@ -81,13 +80,8 @@ export class LeaseCalls {
     });
   }
 
-  /**
-   * Makes one extra attempt to renew a lease whose regular renewal has no answer yet
-   * (`spare_renewals.ts`). `turn` counts these attempts, so that each goes to the next address.
-   * Resolves with true if the attempt has renewed the lease.
-   */
-  sendSpare(lease: bigint, turn: number): Promise<boolean> {
-    return sendSpare(this.owner.endpoints, { lease, turn });
+  sendSpare(spare: Spare): Promise<boolean> {
+    return sendSpare(this.owner, spare);
   }
 
   /**

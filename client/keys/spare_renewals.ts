@@ -1,20 +1,23 @@
 /**
  * Sends further renewals of a lease while its regular renewal has no answer.
  *
- * A regular renewal is a call like any other: it waits for a silent node, then for the search for
- * another node, and then tries again. A proxy may give each of these requests to the same hung
- * node, and the lease would end although most nodes work. A _spare_ renewal waits for nothing. It
- * is a single attempt, at the next address in turn. If the client must log in again, the spare
- * renewal does that first, at the same address.
+ * A client can't tell a slow store from a hung node, so its renewals allow for both:
+ *
+ * - Every renewal waits for its answer as long as the lease lasts. If renewals were given up and
+ *   repeated like other calls, a slow store would answer none in time, and get ever more of them.
+ * - A _spare_ renewal gets past a hung node. It is a single attempt, at the next address in turn,
+ *   and needs no search for a node. If the client must log in again, the spare renewal does that
+ *   first, at the same address.
  *
  * ```text
- *   regular ──────── silence ────────▶ search ─────▶ second attempt ─ ─ ─
- *   spare          ✗      ✗      ✓ renewed
- *                  │◀────▶│ ttl/20
+ *   regular   ├─────────────────────── no answer ─────────
+ *   spares    │                    ├── no answer ─────────
+ *             │                    │      ├── ✓ renewed
+ *             │◀──── patience ────▶│◀────▶│ ttl/20
  * ```
  *
- * Only the success of a spare renewal counts. The regular renewal goes on, and deals with errors:
- * it follows a split, and learns that the lease is gone.
+ * A spare renewal follows a split, and may learn that the lease is gone. The regular renewal goes
+ * on, and deals with all other errors.
  *
  * @module
  */
@@ -27,25 +30,43 @@ import {
   type Timer,
 } from "../../base/time/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
-import type { Endpoints } from "../transport/endpoints.ts";
-import { callOf } from "../transport/endpoint.ts";
-import { ATTEMPT_MS } from "../transport/timeout.ts";
+import type { Owner } from "../databases/shard_owner.ts";
+import type { Endpoints, RetryOptions } from "../transport/endpoints.ts";
+import { callOf, PROBE_MS } from "../transport/endpoint.ts";
+import { errorOf } from "../transport/messages.ts";
 
 /**
  * The most spare renewals between two confirmations of a lease. They are spread over one TTL, so a
  * longer outage causes no further load.
  */
 export const SPARES_MAX = 20;
-/** The first spare renewal waits at most this fraction of the TTL, however slow the store was. */
-const PATIENCE_SHARE = 1 / 3;
+/**
+ * The fraction of the TTL for which the first spare renewal waits. With less than `min`, the spare
+ * renewals during a short stall would keep a busy store from catching up.
+ */
+const PATIENCE_SHARE = { min: 0.15, max: 1 / 3 };
+
+/** The limits of a regular renewal, whose first attempt may take all of its time. @internal */
+export function renewalLimits(timeoutMs: number): RetryOptions {
+  return { timeoutMs, firstAttemptMs: timeoutMs };
+}
+
+/** One spare renewal. @internal */
+export interface Spare {
+  readonly lease: bigint;
+  readonly ttlMs: number;
+  /** Counts the spare renewals of the lease, so that each goes to the next address. */
+  readonly turn: number;
+}
 
 /** @internal */
-export interface SpareRenewalsOptions {
-  readonly ttlMs: number;
-  /** Makes one attempt, and tells whether it has renewed the lease. `turn` counts the attempts. */
-  readonly send: (turn: number) => Promise<boolean>;
+export interface SpareRenewalsOptions extends Omit<Spare, "turn"> {
+  /** See {@linkcode sendSpare}. */
+  readonly send: (spare: Spare) => Promise<boolean>;
   /** Called after each success, with the time at which that spare renewal was sent. */
   readonly onRenewed: (sentMs: number) => void;
+  /** Called when the store has answered LEASE_NOT_FOUND. */
+  readonly onGone: (error: DkvError) => void;
 }
 
 /**
@@ -76,9 +97,10 @@ export class SpareRenewals {
   start(): void {
     if (this.#isStarted || this.#isClosed) return;
     this.#isStarted = true;
+    const { ttlMs } = this.#options;
     const patienceMs = Math.min(
-      Math.max(2 * this.#roundTripMs, this.#intervalMs),
-      this.#options.ttlMs * PATIENCE_SHARE,
+      Math.max(2 * this.#roundTripMs, ttlMs * PATIENCE_SHARE.min),
+      ttlMs * PATIENCE_SHARE.max,
     );
     this.#timer = after(patienceMs, () => this.#send(SPARES_MAX));
   }
@@ -100,9 +122,15 @@ export class SpareRenewals {
     if (left > 1) {
       this.#timer = after(this.#intervalMs, () => this.#send(left - 1));
     }
+    const { lease, ttlMs, send, onRenewed, onGone } = this.#options;
     const sentMs = performance.now();
-    const isRenewed = await this.#options.send(this.#turn++);
-    if (isRenewed && !this.#isClosed) this.#options.onRenewed(sentMs);
+    try {
+      const isRenewed = await send({ lease, ttlMs, turn: this.#turn++ });
+      if (isRenewed && !this.#isClosed) onRenewed(sentMs);
+    } catch (error) {
+      if (!hasCode(error, "LEASE_NOT_FOUND")) throw error;
+      if (!this.#isClosed) onGone(error);
+    }
   }
 }
 
@@ -110,25 +138,41 @@ export class SpareRenewals {
  * Sends one spare renewal, past the client's waiting lines and its search for a node. Returns true
  * if the store has renewed the lease.
  *
+ * @throws {DkvError} LEASE_NOT_FOUND
  * @internal
  */
-export async function sendSpare(
+export async function sendSpare(owner: Owner, spare: Spare): Promise<boolean> {
+  try {
+    const limits = { timeoutMs: spare.ttlMs };
+    await owner.follow(limits, (endpoints) => attemptAt(endpoints, spare));
+    return true;
+  } catch (error) {
+    if (error instanceof DkvError && error.code !== "LEASE_NOT_FOUND") {
+      return false;
+    }
+    throw error;
+  }
+}
+
+async function attemptAt(
   endpoints: Endpoints,
-  { lease, turn }: { lease: bigint; turn: number },
-): Promise<boolean> {
+  { lease, ttlMs, turn }: Spare,
+): Promise<void> {
   const { all, current, connections } = endpoints;
   // The regular renewal is waiting for the current node.
   const others = all.filter((endpoint) => endpoint !== current);
   const endpoint = others[turn % others.length] ?? all[0]!;
   const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
+  // A proxy in TCP mode gives all calls of a connection to one node, so later spare renewals need a
+  // new connection.
+  const limits = { timeoutMs: ttlMs, retireAfterMs: PROBE_MS };
   try {
     if (connections.mustLogIn) await endpoints.logInAt(endpoint);
-    const { error } = await endpoint.call(call, { timeoutMs: ATTEMPT_MS });
-    return error === null;
+    const { error } = await endpoint.call(call, limits);
+    if (error !== null) throw errorOf(error);
   } catch (error) {
-    if (!(error instanceof DkvError)) throw error;
     // This may be the first call to learn that the client must log in again.
     if (hasCode(error, "AUTH_TOKEN_INVALID")) endpoints.avoid(endpoint, error);
-    return false;
+    throw error;
   }
 }

@@ -30,7 +30,11 @@ import {
 } from "../../base/time/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
 import type { Owner } from "../databases/shard_owner.ts";
-import { sendSpare, SpareRenewals } from "../keys/spare_renewals.ts";
+import {
+  renewalLimits,
+  sendSpare,
+  SpareRenewals,
+} from "../keys/spare_renewals.ts";
 import type { CallLimits } from "../transport/channel.ts";
 import { closedError } from "../transport/connections.ts";
 import { isJumpPending, watchJumps } from "../transport/elapsed_time.ts";
@@ -108,9 +112,11 @@ export class ListenerLease {
     this.#intervalMs = options.leaseTtlMs / RENEWALS_PER_TTL;
     const { id: lease, since, leaseTtlMs } = options;
     this.#spares = new SpareRenewals({
+      lease,
       ttlMs: leaseTtlMs,
-      send: (turn) => sendSpare(owner.endpoints, { lease, turn }),
+      send: (spare) => sendSpare(owner, spare),
       onRenewed: (sentMs) => this.#confirm(sentMs),
+      onGone: (error) => this.#lose(error),
     });
     if (typeof since === "number") {
       this.#confirmedMs = this.#sentMs = since;
@@ -181,7 +187,7 @@ export class ListenerLease {
     try {
       await this.#owner.retry(
         (endpoint, limits) => this.#renewAt(endpoint, limits),
-        { timeoutMs: this.#options.leaseTtlMs, signal },
+        { ...renewalLimits(this.#options.leaseTtlMs), signal },
       );
     } catch (error) {
       // After any other error, the next renewal tries again.

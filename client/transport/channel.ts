@@ -60,6 +60,8 @@ export interface CallLimits {
    * call times out now. Both times are by `performance.now()`.
    */
   readonly onProgress?: ((atMs: number) => number) | undefined;
+  /** If the call lasts this long, its connection is retired. The call itself goes on. */
+  readonly retireAfterMs?: number;
   readonly signal?: AbortSignal | undefined;
   /** Lets the store recognize a retry of a write. `proto/formats/write_id.ts` has the format. */
   readonly writeId?: string;
@@ -325,7 +327,8 @@ export abstract class ClientCall {
   constructor(
     channel: Channel,
     handlers: CallHandlers,
-    { timeoutMs = Infinity, onProgress, signal }: CallLimits,
+    { timeoutMs = Infinity, retireAfterMs = Infinity, onProgress, signal }:
+      CallLimits,
   ) {
     this.channel = channel;
     this.handlers = handlers;
@@ -339,10 +342,12 @@ export abstract class ClientCall {
       else this.fail(channel.silenceError());
     };
     let timer = after(timeoutMs, onTimeout);
+    const retirement = after(retireAfterMs, () => channel.retire());
     const abort = () => this.fail(cannotReach(address, "the call was aborted"));
     signal?.addEventListener("abort", abort);
     this.#unlimit = () => {
       clearTimeout(timer);
+      clearTimeout(retirement);
       channel.prolongableCalls.delete(this);
       signal?.removeEventListener("abort", abort);
     };

@@ -132,9 +132,9 @@ Deno.test("lease: with a local deadline, it is lost one TTL after the last succe
     { dependents: new Set() },
   );
   lease.useLocalDeadline();
-  await time.advance(5800 + 2999);
-  assertEquals(sentMs.slice(0, 6), [1000, 2200, 3400, 4600, 5800, 7000]);
-  assertLess(sentMs[6]!, 7100);
+  await time.advance(5000 + 2999);
+  assertEquals(sentMs.slice(0, 6), [1000, 2000, 3000, 4000, 5000, 6000]);
+  assertLess(sentMs[6]!, 6100);
   assertEquals(lease.signal.aborted, false);
   await time.advance(1);
   assertEquals(lease.signal.reason.code, "LEASE_NOT_FOUND");

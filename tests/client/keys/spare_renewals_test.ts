@@ -45,7 +45,7 @@ function clientOf(
 ) {
   const connections = new Connections(addresses);
   const endpoints = new Endpoints(connections);
-  const sentMs: number[] = [], renewedMs = [0];
+  const sentMs: number[] = [], renewedMs = [performance.now()];
   for (const endpoint of endpoints.all) {
     const { address } = endpoint;
     endpoint.call = async <Response>(
@@ -140,7 +140,7 @@ function ownerOf(endpoints: Endpoints): Owner {
 
 function leaseOf(owner: Owner): Lease {
   const requests = { home: "", ownerOf: () => owner } as unknown as Requests;
-  const grant = { id: 1n, ttlMs: TTL_MS, sentMs: 0 };
+  const grant = { id: 1n, ttlMs: TTL_MS, sentMs: performance.now() };
   const { connections } = owner.endpoints;
   return new Lease(new LeaseCalls(requests), grant, connections);
 }
@@ -158,7 +158,7 @@ const KINDS: Record<string, (owner: Owner) => AbortSignal> = {
     new ListenerLease(owner, {
       id: 1n,
       leaseTtlMs: TTL_MS,
-      since: 0,
+      since: performance.now(),
       onRenewed() {},
       onDoubt: (reason) => stop.abort(reason),
       onLost: (reason) => stop.abort(reason),
@@ -224,6 +224,85 @@ for (const [kind, start] of Object.entries(KINDS)) {
       assertLessOrEqual(spares, sparesMax);
       assertKept(client.renewedMs);
     }
+  });
+
+  Deno.test(`spare renewals: ${kind} lasts if every answer suddenly takes seconds`, async () => {
+    for (const slowMs of [1600, 2500, 3300, 4900]) {
+      using time = new FakeTime();
+      using client = clientOf(
+        ["proxy:1"],
+        ({ count }) => count <= 2 ? 5 : slowMs,
+      );
+      client.useFirstNode();
+      const signal = start(client.owner);
+      await time.advance(10 * TTL_MS);
+      assertEquals(signal.reason, undefined, `${slowMs} ms`);
+      assertKept(client.renewedMs);
+    }
+  });
+
+  Deno.test(`spare renewals: ${kind} lasts if a busy proxy stalls for two seconds`, async () => {
+    using time = new FakeTime();
+    using stack = new DisposableStack();
+    // The proxy serves each request in order, even if its client has given it up. At 25 ms per
+    // request, the regular renewals keep the proxy busy for about half of the time.
+    let freeMs = 0;
+    const answerMs = () => {
+      freeMs = Math.max(freeMs, performance.now()) + 25;
+      return freeMs - performance.now();
+    };
+    const holders = [];
+    for (let count = 0; count < 60; count++) {
+      const client = stack.use(clientOf(["proxy:1"], answerMs));
+      client.useFirstNode();
+      holders.push({ client, signal: start(client.owner) });
+      await time.advance(50);
+    }
+    await time.advance(TTL_MS);
+    freeMs = performance.now() + 2000;
+    await time.advance(5 * TTL_MS);
+    for (const { client, signal } of holders) {
+      assertEquals(signal.reason, undefined);
+      assertKept(client.renewedMs);
+    }
+    assertLessOrEqual(freeMs - performance.now(), 500);
+  });
+
+  Deno.test(`spare renewals: ${kind} lasts if its shard splits while a node hangs`, async () => {
+    using time = new FakeTime();
+    const addresses = ["node:1", "node:2"];
+    using old = clientOf(addresses, ({ address }) => {
+      if (address === "node:1") return Infinity;
+      throw new DkvError("WRONG_SHARD", "The shard has split");
+    });
+    using heir = clientOf(addresses, () => 5);
+    for (const shard of [old, heir]) shard.useFirstNode();
+    let { endpoints } = old.owner;
+    const signal = start(
+      new Owner({
+        find: () => endpoints,
+        follow: (options, call) =>
+          call(endpoints, options).catch((error) => {
+            if (error.code !== "WRONG_SHARD") throw error;
+            return call(endpoints = heir.owner.endpoints, options);
+          }),
+      }),
+    );
+    await time.advance(2 * TTL_MS);
+    assertEquals(signal.reason, undefined);
+    assertKept(heir.renewedMs);
+  });
+
+  Deno.test(`spare renewals: ${kind} learns of its end while a node hangs`, async () => {
+    using time = new FakeTime();
+    using client = clientOf(["node:1", "node:2"], ({ address }) => {
+      if (address === "node:1") return Infinity;
+      throw new DkvError("LEASE_NOT_FOUND", "The lease has ended");
+    });
+    client.useFirstNode();
+    const signal = start(client.owner);
+    await time.advance(TTL_MS / 2);
+    assertEquals(signal.reason?.message, "The lease has ended");
   });
 
   Deno.test(`spare renewals: ${kind} lasts while other calls wait in the client's line`, async () => {
