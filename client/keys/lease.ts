@@ -36,7 +36,7 @@ import { Condition } from "../waiting/condition.ts";
 import { backoffMs, isAnswer } from "../transport/retry.ts";
 import type { RetryOptions } from "../transport/endpoints.ts";
 import { closedError, type Connections } from "../transport/connections.ts";
-import { renewalLimits, type Spare, SpareRenewals } from "./spare_renewals.ts";
+import { type Spare, SpareRenewals } from "./spare_renewals.ts";
 import { inPresentContext } from "../transport/runtime.ts";
 import { continued } from "../transport/timeout.ts";
 
@@ -121,7 +121,10 @@ export class Lease implements AsyncDisposable {
   #hasLocalDeadline = false;
   /** The earliest time at which the store may let the lease expire, by `performance.now()`. */
   #expiresMs = 0;
-  readonly #unwatchJumps = watchJumps(() => void this.#renew());
+  /** After a suspension, a silent connection is probably dead. */
+  readonly #unwatchJumps = watchJumps(() =>
+    void this.#renew({ waitsLong: false })
+  );
   #isRevoked = false;
   /**
    * False for good once the lease is lost or `revoke` was called, even if that call has failed. A
@@ -258,14 +261,14 @@ export class Lease implements AsyncDisposable {
     this.#renewal = setTimeout(() => void this.#renew(), ms);
   }
 
-  async #renew(): Promise<void> {
+  async #renew({ waitsLong = true } = {}): Promise<void> {
     const sentMs = performance.now();
     this.#spares.start();
     try {
       const timeoutMs = this.#hasLocalDeadline
         ? Math.max(1, this.#expiresMs - sentMs)
         : this.ttlMs;
-      await this.#calls.keepAlive(this.id, renewalLimits(timeoutMs));
+      await this.#calls.keepAlive(this.id, { timeoutMs, waitsLong });
       if (this.#isRenewing) this.#renewed(sentMs);
     } catch (error) {
       if (!this.#isRenewing) return;

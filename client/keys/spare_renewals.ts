@@ -3,8 +3,9 @@
  *
  * A client can't tell a slow store from a hung node, so its renewals allow for both:
  *
- * - Every renewal waits for its answer as long as the lease lasts. If renewals were given up and
- *   repeated like other calls, a slow store would answer none in time, and get ever more of them.
+ * - A renewal _waits long_: until the lease ends, the node times out, or its heartbeats stop. If
+ *   renewals were given up and repeated like other calls, a slow store would answer none in time,
+ *   and get ever more of them.
  * - A _spare_ renewal gets past a hung node. It is a single attempt, at the next address in turn,
  *   and needs no search for a node. If the client must log in again, the spare renewal does that
  *   first, at the same address.
@@ -31,9 +32,10 @@ import {
 } from "../../base/time/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
 import type { Owner } from "../databases/shard_owner.ts";
-import type { Endpoints, RetryOptions } from "../transport/endpoints.ts";
-import { callOf, PROBE_MS } from "../transport/endpoint.ts";
+import type { Endpoints } from "../transport/endpoints.ts";
+import { callOf } from "../transport/endpoint.ts";
 import { errorOf } from "../transport/messages.ts";
+import { ATTEMPT_MS } from "../transport/timeout.ts";
 
 /**
  * The most spare renewals between two confirmations of a lease. They are spread over one TTL, so a
@@ -45,11 +47,11 @@ export const SPARES_MAX = 20;
  * renewals during a short stall would keep a busy store from catching up.
  */
 const PATIENCE_SHARE = { min: 0.15, max: 1 / 3 };
-
-/** The limits of a regular renewal, whose first attempt may take all of its time. @internal */
-export function renewalLimits(timeoutMs: number): RetryOptions {
-  return { timeoutMs, firstAttemptMs: timeoutMs };
-}
+/**
+ * A proxy in TCP mode gives all calls of a connection to one node. So if a spare renewal has no
+ * answer for this time, the later ones get a new connection: at the default TTL, every second one.
+ */
+const RETIRE_MS = 900;
 
 /** One spare renewal. @internal */
 export interface Spare {
@@ -163,9 +165,8 @@ async function attemptAt(
   const others = all.filter((endpoint) => endpoint !== current);
   const endpoint = others[turn % others.length] ?? all[0]!;
   const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
-  // A proxy in TCP mode gives all calls of a connection to one node, so later spare renewals need a
-  // new connection.
-  const limits = { timeoutMs: ttlMs, retireAfterMs: PROBE_MS };
+  const timeoutMs = endpoint.connection.allowsLongWaits ? ttlMs : ATTEMPT_MS;
+  const limits = { timeoutMs, retireAfterMs: RETIRE_MS };
   try {
     if (connections.mustLogIn) await endpoints.logInAt(endpoint);
     const { error } = await endpoint.call(call, limits);

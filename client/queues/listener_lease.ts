@@ -30,11 +30,7 @@ import {
 } from "../../base/time/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
 import type { Owner } from "../databases/shard_owner.ts";
-import {
-  renewalLimits,
-  sendSpare,
-  SpareRenewals,
-} from "../keys/spare_renewals.ts";
+import { sendSpare, SpareRenewals } from "../keys/spare_renewals.ts";
 import type { CallLimits } from "../transport/channel.ts";
 import { closedError } from "../transport/connections.ts";
 import { isJumpPending, watchJumps } from "../transport/elapsed_time.ts";
@@ -88,7 +84,7 @@ export class ListenerLease {
   /** The machine may have been suspended. Only the store knows whether the lease has survived. */
   readonly #unwatchJumps = watchJumps(() => {
     this.#blockedMs = performance.now();
-    void this.#renew();
+    void this.#renew({ waitsLong: false });
   });
   /** When the latest successful renewal was sent. */
   #confirmedMs: number;
@@ -181,13 +177,13 @@ export class ListenerLease {
     });
   }
 
-  async #renew(): Promise<void> {
+  async #renew({ waitsLong = true } = {}): Promise<void> {
     const { signal } = this.#closed;
     this.#spares.start();
     try {
       await this.#owner.retry(
         (endpoint, limits) => this.#renewAt(endpoint, limits),
-        { ...renewalLimits(this.#options.leaseTtlMs), signal },
+        { timeoutMs: this.#options.leaseTtlMs, waitsLong, signal },
       );
     } catch (error) {
       // After any other error, the next renewal tries again.

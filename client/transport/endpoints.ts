@@ -59,6 +59,11 @@ export interface RetryOptions extends CallOptions {
   /** Replaces the timeout of the first attempt, for calls that are expensive to repeat. */
   readonly firstAttemptMs?: number | undefined;
   /**
+   * True if an attempt may take all the time of the call, at a node whose connection allows that
+   * (`allowsLongWaits`).
+   */
+  readonly waitsLong?: boolean;
+  /**
    * True for a request of a call that has begun earlier. A closing client refuses new calls, but
    * still sends such requests.
    */
@@ -88,11 +93,13 @@ interface WriteOptions extends RetryOptions {
  * in a busy client.
  */
 function limitsOfAttempt(
-  attempts: number,
+  { attempts, endpoint }: { attempts: number; endpoint: Endpoint },
   options: RetryOptions & { deadline: Deadline },
 ): CallLimits {
   const { firstAttemptMs = ATTEMPT_MS, deadline, needsSlot, signal } = options;
-  const attemptMs = firstAttemptMs * 2 ** (attempts - 1);
+  const attemptMs = options.waitsLong && endpoint.connection.allowsLongWaits
+    ? Infinity
+    : firstAttemptMs * 2 ** (attempts - 1);
   const timeoutMs = Math.max(1, Math.min(attemptMs, deadline.leftMs));
   const onProgress = (atMs: number) => {
     if (attempts <= PATIENT_ATTEMPTS_MAX) deadline.moveUp(atMs);
@@ -208,7 +215,8 @@ export class Endpoints extends NodeChoice {
             );
           }
           isSent = true;
-          const sent = attempt(endpoint, limitsOfAttempt(attempts, options));
+          const limits = limitsOfAttempt({ attempts, endpoint }, options);
+          const sent = attempt(endpoint, limits);
           options.onSent?.();
           return await (read?.affinity?.observe(endpoint.address, sent) ??
             sent);

@@ -6,7 +6,8 @@ import { LowLevel } from "../../../client/low_level.ts";
 import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
 import { Proxy } from "../../harness/proxy.ts";
 
-const TTL_MS = 10_000;
+/** So short that a regular renewal asks for no heartbeats, which would reveal the silence. */
+const TTL_MS = 9000;
 
 clusterTest(
   "spare renewals: the lease of a lock outlasts the silence of the client's only connection",

@@ -20,8 +20,10 @@ import {
   noResponse,
 } from "../../../client/transport/channel.ts";
 import { Connections } from "../../../client/transport/connections.ts";
+import { JUMP_CHECK_MS } from "../../../client/transport/elapsed_time.ts";
 import { Endpoints } from "../../../client/transport/endpoints.ts";
 import type { Call } from "../../../client/transport/endpoint.ts";
+import { ATTEMPT_MS } from "../../../client/transport/timeout.ts";
 import {
   KEY_VALUE_KEEP_ALIVE,
   readStatusResponse,
@@ -46,17 +48,23 @@ function clientOf(
   const connections = new Connections(addresses);
   const endpoints = new Endpoints(connections);
   const sentMs: number[] = [], renewedMs = [performance.now()];
+  /** How long each renewal without an answer has waited. */
+  const waitedMs: number[] = [];
   for (const endpoint of endpoints.all) {
     const { address } = endpoint;
     endpoint.call = async <Response>(
       { method }: Call<Response>,
       { timeoutMs = Infinity },
     ) => {
-      const ms = method.path === KEY_VALUE_KEEP_ALIVE.path
+      const isRenewal = method.path === KEY_VALUE_KEEP_ALIVE.path;
+      const ms = isRenewal
         ? answerMs({ address, count: sentMs.push(performance.now()) })
         : Infinity;
       await delay(Math.min(ms, timeoutMs));
-      if (ms > timeoutMs) throw noResponse(address);
+      if (ms > timeoutMs) {
+        if (isRenewal) waitedMs.push(timeoutMs);
+        throw noResponse(address);
+      }
       renewedMs.push(performance.now());
       return { error: null } as Response;
     };
@@ -68,7 +76,14 @@ function clientOf(
     endpoints.follow("node1");
   };
   const close = () => connections.close();
-  return { owner, sentMs, renewedMs, useFirstNode, [Symbol.dispose]: close };
+  return {
+    owner,
+    sentMs,
+    renewedMs,
+    waitedMs,
+    useFirstNode,
+    [Symbol.dispose]: close,
+  };
 }
 
 /** The calls of a client that must log in again. */
@@ -303,6 +318,29 @@ for (const [kind, start] of Object.entries(KINDS)) {
     const signal = start(client.owner);
     await time.advance(TTL_MS / 2);
     assertEquals(signal.reason?.message, "The lease has ended");
+  });
+
+  Deno.test(`spare renewals: ${kind} soon frees the few connections of a browser`, async () => {
+    using time = new FakeTime();
+    using client = clientOf(
+      ["http://proxy:1"],
+      ({ count }) => count % 3 === 0 ? 5 : Infinity,
+    );
+    client.useFirstNode();
+    start(client.owner);
+    await time.advance(3 * TTL_MS);
+    assertEquals(new Set(client.waitedMs), new Set([ATTEMPT_MS]));
+    assertKept(client.renewedMs);
+  });
+
+  Deno.test(`spare renewals: ${kind} soon gives up a silent connection after a suspension`, async () => {
+    using time = new FakeTime();
+    using client = clientOf(["node:1"], () => Infinity);
+    client.useFirstNode();
+    start(client.owner);
+    time.jump(60 * TTL_MS);
+    await time.advance(JUMP_CHECK_MS + ATTEMPT_MS);
+    assertEquals(client.waitedMs, [ATTEMPT_MS]);
   });
 
   Deno.test(`spare renewals: ${kind} lasts while other calls wait in the client's line`, async () => {
