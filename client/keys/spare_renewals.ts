@@ -3,9 +3,9 @@
  *
  * A client can't tell a slow store from a hung node, so its renewals allow for both:
  *
- * - A renewal _waits long_: until the lease ends, the node times out, or its heartbeats stop. If
- *   renewals were given up and repeated like other calls, a slow store would answer none in time,
- *   and get ever more of them.
+ * - Over gRPC, a renewal waits until the lease ends, the node times out, or the node's heartbeats
+ *   stop. If renewals were given up and repeated like other calls, a slow store would answer none
+ *   in time, and get ever more of them.
  * - A _spare_ renewal gets past a hung node. It is a single attempt, at the next address in turn,
  *   and needs no search for a node. If the client must log in again, the spare renewal does that
  *   first, at the same address.
@@ -49,7 +49,8 @@ export const SPARES_MAX = 20;
 const PATIENCE_SHARE = { min: 0.15, max: 1 / 3 };
 /**
  * A proxy in TCP mode gives all calls of a connection to one node. So if a spare renewal has no
- * answer for this time, the later ones get a new connection: at the default TTL, every second one.
+ * answer for this time, later calls get a new connection. At the default TTL, two spare renewals
+ * then share each connection.
  */
 const RETIRE_MS = 900;
 

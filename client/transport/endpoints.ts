@@ -185,8 +185,7 @@ export class Endpoints extends NodeChoice {
     attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
     options: WriteOptions & { deadline: Deadline },
   ): Promise<Result> {
-    const { signal, write: isWrite = false, read, position } = options;
-    const { deadline } = options;
+    const { signal, read, position, deadline } = options;
     options.onStart?.();
     const leftMs = () => Math.max(1, deadline.leftMs);
     let maybeApplied = false;
@@ -224,7 +223,7 @@ export class Endpoints extends NodeChoice {
           if (!(error instanceof DkvError)) throw error;
           if (error.code === "NO_LEADER") noLeader = error;
           const next: RetryDecision = afterFailure(error, {
-            isWrite: isWrite && isSent,
+            isWrite: options.write === true && isSent,
             attempts,
             maybeApplied,
             leftMs: leftMs(),
