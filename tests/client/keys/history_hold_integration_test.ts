@@ -114,8 +114,7 @@ clusterTest(
             .list();
         }),
     };
-    // Each kind has its own database, where no other hold can help. The split parts the two
-    // tenants.
+    // Each kind has its own database, where no other hold can help.
     await Promise.all(
       Object.entries(kinds).map(async ([database, open]) => {
         await admin.databases.create(database, { shards: 1 });
